@@ -81,6 +81,12 @@ impl<J> FairQueue<J> {
         Some((party, prefix.work.pop_front()?))
     }
 
+    /// Jobs of a party that have not begun.
+    pub fn waiting(&self, party: &Party) -> usize {
+        let prefix = self.callers.get(&party.caller).and_then(|of| of.work.get(&party.prefix));
+        prefix.map_or(0, |prefix| prefix.work.len())
+    }
+
     /// A job that was begun has taken so long.
     pub fn end(&mut self, party: &Party, took: Duration) {
         let caller = self.callers.get_mut(&party.caller).expect("it has a job running");

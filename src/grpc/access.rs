@@ -10,8 +10,10 @@ use crate::apply::{self, Reply};
 use crate::auth::{AuthState, Caller};
 use crate::base::error::{Error, Result as Answer};
 use crate::pb::etcdserverpb as rpc;
+use crate::transport::app::PeerInfo;
 use futures_util::future::Either;
-use tonic::Status;
+use std::sync::Arc;
+use tonic::{Request, Status};
 
 impl Edge {
     /// Who decides, while authentication is on.
@@ -25,6 +27,16 @@ impl Edge {
             None => Ok(None),
             Some(authority) => authority.identify(credentials).await,
         }
+    }
+
+    /// Whose share a call takes: its user's, or else that of the name in its certificate.
+    pub(super) fn caller_name<T>(&self, call: &Request<T>) -> Option<Arc<str>> {
+        // A token that is no good is refused where permissions are looked at.
+        let user = |authority: &AuthHandle| {
+            authority.name_in(call.extensions().get::<Credentials>()?.token.as_ref()?)
+        };
+        let certified = || call.extensions().get::<PeerInfo>()?.common_name.clone();
+        self.authority().and_then(user).or_else(certified)
     }
 
     /// Refuses a call that does not say who makes it.

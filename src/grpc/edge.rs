@@ -4,6 +4,7 @@ use super::budget::Budget;
 use super::observer::Observer;
 use super::traces::Tracer;
 use super::validate;
+use super::writing::WriteShares;
 use crate::actors::handle::NodeHandle;
 use crate::apply::{self, QuotaReader, Reply};
 use crate::base::clock::{Clock as _, SystemClock};
@@ -78,13 +79,14 @@ pub struct Edge {
     pub options: GrpcOptions,
     /// Memory for what clients ask.
     pub memory: Arc<Budget>,
+    pub(super) write_shares: WriteShares,
 }
 
 impl Edge {
     /// Joins the parts.
     pub fn new(node: NodeHandle, reads: Arc<Reads>, options: GrpcOptions) -> Self {
         let memory = Arc::new(Budget::new(options.memory));
-        Self { node, reads, options, memory }
+        Self { node, reads, options, memory, write_shares: WriteShares::new() }
     }
 
     /// Largest message a client may send.

@@ -4,7 +4,7 @@ use super::budget::Share;
 use super::edge::{Edge, unexpected};
 use super::listing::PIECE_BYTES;
 use super::reading::{SlowRead, timed};
-use super::{listing, range_stream, validate, who, wire};
+use super::{listing, range_stream, validate, who, wire, writing};
 use crate::actors::handle::AuthHandle;
 use crate::apply::{self, Reply, describe};
 use crate::auth::{Access, AuthState, Caller};
@@ -22,9 +22,9 @@ use tonic::{Request, Response, Status};
 pub struct Service(pub Arc<Edge>);
 
 impl Service {
-    async fn party_of(&self, call: &Request<rpc::RangeRequest>) -> Option<Party> {
+    fn party_of(&self, call: &Request<rpc::RangeRequest>) -> Option<Party> {
         let range = call.get_ref();
-        self.0.party(call, self.0.is_heavy(range).then_some(&range.key)).await
+        self.0.party(call, self.0.is_heavy(range).then_some(&range.key))
     }
 
     /// The answer to a range, by one of the reader's ways, and the memory that it takes: room for
@@ -36,7 +36,7 @@ impl Service {
         list: fn(&Reader, &rpc::RangeRequest) -> Result<Listed>,
     ) -> std::result::Result<(Listed, Share), Status> {
         let credentials = who::calls(&request);
-        let party = self.party_of(&request).await;
+        let party = self.party_of(&request);
         let request = request.into_inner();
         if self.0.node.raft_status().is_learner && !request.serializable {
             return Err(Error::NotSupportedForLearner.into());
@@ -93,9 +93,13 @@ impl Service {
         request: Request<rpc::TxnRequest>,
     ) -> std::result::Result<(rpc::TxnResponse, Share), Status> {
         let credentials = who::calls(&request);
-        let party = self.0.party(&request, self.0.heavy_key(request.get_ref())).await;
+        let party = self.0.party(&request, self.0.heavy_key(request.get_ref()));
+        let cost = apply::txn_cost(request.get_ref());
+        let _turn = match writing::written_key(request.get_ref()) {
+            Some(key) => self.0.turn(&request, key, cost).await,
+            None => None,
+        };
         let request = request.into_inner();
-        let cost = apply::txn_cost(&request);
         self.0.check_quota(cost).await?;
         validate::txn(&request, self.0.options.max_txn_ops)?;
         let _held = self.0.take_memory_to_write(cost).await?;
@@ -175,7 +179,7 @@ impl rpc::kv_server::Kv for Service {
         request: Request<rpc::RangeRequest>,
     ) -> std::result::Result<Response<Self::RangeStreamStream>, Status> {
         let credentials = who::calls(&request);
-        let party = self.party_of(&request).await;
+        let party = self.party_of(&request);
         let request = request.into_inner();
         validate::range_stream(&request)?;
         if !request.serializable {
@@ -215,8 +219,9 @@ impl rpc::kv_server::Kv for Service {
         request: Request<rpc::PutRequest>,
     ) -> std::result::Result<Response<rpc::PutResponse>, Status> {
         let credentials = who::calls(&request);
+        let cost = apply::put_cost(request.get_ref());
+        let _turn = self.0.turn(&request, &request.get_ref().key, cost).await;
         let request = request.into_inner();
-        let cost = apply::put_cost(&request);
         self.0.check_quota(cost).await?;
         validate::put(&request)?;
         let _held = self.0.take_memory_to_write(cost).await?;
@@ -241,7 +246,8 @@ impl rpc::kv_server::Kv for Service {
         let credentials = who::calls(&request);
         let asked = request.get_ref();
         let lists = asked.prev_kv && !asked.range_end.is_empty();
-        let party = self.0.party(&request, lists.then_some(&asked.key)).await;
+        let party = self.0.party(&request, lists.then_some(&asked.key));
+        let _turn = self.0.turn(&request, &asked.key, 0).await;
         let request = request.into_inner();
         validate::delete_range(&request)?;
         let held = if let Some(party) = party {

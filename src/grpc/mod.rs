@@ -33,6 +33,7 @@ pub mod validate;
 pub mod watch;
 pub mod who;
 pub mod wire;
+mod writing;
 
 #[cfg(test)]
 pub(crate) mod testing;

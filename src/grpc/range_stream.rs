@@ -2,6 +2,7 @@
 
 use super::budget::Share;
 use super::edge::Edge;
+use super::heavy;
 use super::kept::Kept;
 use crate::mvcc::{Chunk, Chunks};
 use crate::pb::etcdserverpb::{RangeResponse, RangeStreamResponse};
@@ -34,6 +35,7 @@ pub fn messages(
                 (None, Some((chunks, _))) => {
                     let (chunk, is_last) = chunks.read(move |chunks| chunks.next(bytes)).await?;
                     rest = rest.filter(|_| !is_last);
+                    heavy::give_way().await;
                     chunk
                 }
             };

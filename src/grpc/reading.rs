@@ -2,7 +2,7 @@
 
 use super::budget::{Refusal, Share};
 use super::edge::Edge;
-use super::{heavy, status, who};
+use super::{heavy, status};
 use crate::base::clock::{Clock as _, SystemClock};
 use crate::base::error::Result;
 use crate::base::fair::Party;
@@ -10,7 +10,6 @@ use crate::base::release;
 use crate::mvcc::Reader;
 use crate::obs::metrics::metrics;
 use crate::pb::etcdserverpb as rpc;
-use crate::transport::app::PeerInfo;
 use bytes::Bytes;
 use rpc::request_op::Request as Op;
 use std::sync::Arc;
@@ -58,12 +57,9 @@ impl Edge {
     }
 
     /// In whose turns a call reads, if it has a heavy range that begins at this key.
-    pub(super) async fn party<T>(&self, call: &Request<T>, key: Option<&Bytes>) -> Option<Party> {
-        let prefix = heavy::prefix(key?);
-        // A token that is no good is refused where permissions are looked at.
-        let user = Box::pin(self.identify(&who::calls(call))).await.ok().flatten();
-        let certified = || call.extensions().get::<PeerInfo>()?.common_name.clone();
-        let name = user.map(|user| user.name).or_else(certified).unwrap_or_default();
+    pub(super) fn party<T>(&self, call: &Request<T>, key: Option<&Bytes>) -> Option<Party> {
+        let prefix = Bytes::copy_from_slice(heavy::prefix(key?));
+        let name = self.caller_name(call).unwrap_or_default();
         Some(Party { caller: Bytes::copy_from_slice(name.as_bytes()), prefix })
     }
 
@@ -75,6 +71,7 @@ impl Edge {
         read: impl Fn(&Reader) -> Result<T> + Send + Sync + 'static,
     ) -> std::result::Result<(T, Share), Status> {
         let Some(party) = party else {
+            heavy::LIGHT_CALLS.note();
             let answer = read(&self.reads.reader).map_err(Status::from)?;
             return Ok((answer, Share::default()));
         };

@@ -106,6 +106,15 @@ impl AuthHandle {
         })
     }
 
+    /// Whose a token is, as far as is known here without waiting. Not to permit anything by.
+    pub fn name_in(&self, token: &str) -> Option<Arc<str>> {
+        match &*self.provider {
+            Provider::Simple(tokens) => tokens.resolve(token, self.clock.now()),
+            Provider::Jwt(jwt) => jwt.verify(token, self.clock.unix()).map(|user| user.name),
+            Provider::Nobody => None,
+        }
+    }
+
     /// Checks a password: the auth revision at which it was right. `TooManyRequests` if too many
     /// wait for this.
     pub async fn check_password(&self, name: &str, password: String) -> Result<u64> {
