@@ -45,8 +45,8 @@ struct Pass<W> {
 }
 
 impl<W: std::io::Write> Pass<W> {
-    fn new(view: View, out: W) -> Pass<W> {
-        Pass { view, bucket: 0, rows: None, writer: Writer::new(out) }
+    fn new(view: View, writer: Writer<W>) -> Pass<W> {
+        Pass { view, bucket: 0, rows: None, writer }
     }
 
     /// Takes a row, or begins a bucket; false at the end.
@@ -59,7 +59,7 @@ impl<W: std::io::Write> Pass<W> {
         let Some((name, bucket)) = BUCKETS.get(self.bucket) else { return Ok(false) };
         // Every bucket is there, empty or not: etcd's tools end when one is missing.
         self.writer.bucket(name.as_bytes())?;
-        self.rows = Some(self.view.rows(*bucket));
+        self.rows.insert(self.view.rows(*bucket)).lend();
         self.bucket += 1;
         Ok(true)
     }
@@ -72,7 +72,7 @@ pub(super) fn write(
     sink: &mut dyn FnMut(&[u8]) -> std::io::Result<()>,
 ) -> Result<Plan, ImageError> {
     let refused = |error| ImageError::Row(WriteError::Io(error));
-    let mut pass = Pass::new(view, Vec::new());
+    let mut pass = Pass::new(view, Writer::new(Vec::new()));
     while pass.step()? {
         let made = pass.writer.out();
         if made.len() >= chunk {
@@ -112,7 +112,7 @@ impl StoreImage {
     /// Begins with the first pass.
     pub fn new(view: View) -> StoreImage {
         let txid = view.consistent_index();
-        let sizing = Some(Pass::new(view, std::io::sink()));
+        let sizing = Some(Pass::new(view, Writer::planning()));
         StoreImage { txid, sizing, plan: None, pass: None, made: Vec::new(), taken: 0, left: 0 }
     }
 
@@ -125,7 +125,7 @@ impl StoreImage {
         for _ in 0..rows {
             if !sizing.step()? {
                 let (plan, _) = sizing.writer.finish()?;
-                self.pass = Some(Pass::new(sizing.view, Vec::new()));
+                self.pass = Some(Pass::new(sizing.view, Writer::new(Vec::new())));
                 self.made = plan.meta_pages(self.txid);
                 self.left = plan.file_bytes();
                 self.plan = Some(plan);

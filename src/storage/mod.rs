@@ -28,4 +28,5 @@ pub mod import;
 pub mod pairing;
 pub mod snap;
 pub mod space;
+pub mod streamed;
 pub mod wal;

@@ -2,6 +2,7 @@
 //! (etcd v3.5.17 `server/etcdserver/api/snap/snapshotter.go`).
 
 use super::import;
+use super::streamed::Streamed;
 use crate::base::clock::{Clock, SystemClock};
 use crate::base::failpoint;
 use crate::obs::metrics::metrics;
@@ -118,7 +119,7 @@ pub fn save(dir: &Path, snap: &Snap) -> Result<(), SnapError> {
 /// The database that comes with a leader's snapshot, on its way into a file.
 #[derive(Debug)]
 pub struct Received {
-    file: File,
+    out: Streamed,
     temporary: PathBuf,
     path: PathBuf,
     index: u64,
@@ -136,13 +137,13 @@ impl Received {
         let file = options.open(&temporary);
         let file = file.map_err(|source| SnapError::Io { path: temporary.clone(), source })?;
         let path = dir.join(format!("{index:016x}{DATABASE_SUFFIX}"));
-        Ok(Received { file, temporary, path, index, begun: SystemClock.now() })
+        Ok(Received { out: Streamed::new(file), temporary, path, index, begun: SystemClock.now() })
     }
 
     /// Adds to it.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), SnapError> {
         let written = failpoint::io(failpoint::SNAP_RECEIVE);
-        let written = written.and_then(|()| self.file.write_all(bytes));
+        let written = written.and_then(|()| self.out.write_all(bytes));
         written.map_err(|source| SnapError::Io { path: self.temporary.clone(), source })
     }
 
@@ -153,7 +154,7 @@ impl Received {
 
     /// Bytes that its file system has left.
     pub fn room(&self) -> u64 {
-        rustix::fs::fstatvfs(&self.file)
+        rustix::fs::fstatvfs(self.out.file())
             .map_or(u64::MAX, |system| system.f_bavail.saturating_mul(system.f_frsize))
     }
 
@@ -161,13 +162,13 @@ impl Received {
     pub fn check(&self) -> Result<u64, SnapError> {
         let io = |source| SnapError::Io { path: self.temporary.clone(), source };
         let corrupt = |reason: String| SnapError::Corrupt { path: self.path.clone(), reason };
-        let reached = import::check(&self.file).map_err(|error| corrupt(error.to_string()))?;
+        let reached = import::check(self.out.file()).map_err(|error| corrupt(error.to_string()))?;
         if reached < self.index {
             let index = self.index;
             return Err(corrupt(format!("it is at index {reached}, the snapshot at {index}")));
         }
         let begun = SystemClock.now();
-        self.file.sync_all().map_err(io)?;
+        self.out.file().sync_all().map_err(io)?;
         metrics().snap_db_fsync.observe(begun.elapsed().as_secs_f64());
         Ok(reached)
     }

@@ -84,13 +84,10 @@ impl Installer {
         let (node_id, cluster_id) = (self.shared.member_id.0, self.shared.cluster_id.0);
         let engine = Arc::new(open_at(path, Metadata { node_id, cluster_id })?.engine);
         engine.set_memtables_max(self.options.memory.memtables);
-        let (trust, catch_up) = match replacement {
-            Replacement::Snapshot(_) => (Trust::Unknown, None),
-            Replacement::Store(_, catch_up) => (Trust::Known, Some(catch_up)),
-        };
-        import::import(&self.dir.snap_db(), &database, trust, &engine)?;
+        // It was looked through when it came.
+        import::import(&self.dir.snap_db(), &database, Trust::Known, &engine)?;
         let mut machine = Machine::open(engine.clone(), self.options)?;
-        if let Some(catch_up) = catch_up {
+        if let Replacement::Store(_, catch_up) = replacement {
             self.feed(&mut machine, catch_up)?;
         }
         let checkpoint = Checkpoint::of(&self.dir.snap(), database, &engine)?;

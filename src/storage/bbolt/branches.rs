@@ -71,5 +71,9 @@ mod tests {
         assert_eq!(reads(30_000), 3);
         assert_eq!([30_000, 30_100, 30_001].map(reads), [1, 1, 1]);
         assert_eq!([0, 0].map(reads), [2, 1], "another branch");
+        let before = db.source().1.get();
+        assert_eq!(db.check().unwrap().rows, 60_000);
+        let reads = db.source().1.get() - before;
+        assert!(reads < db.meta().pages as usize / 8, "a walk takes {reads} reads");
     }
 }

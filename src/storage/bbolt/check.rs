@@ -1,7 +1,8 @@
 //! The whole file at once: every page is part of exactly one tree, or free.
 
 use super::page::{Kind, parse_freelist};
-use super::reader::{Bucket, Db, Direction, Item, Seen, Source};
+use super::reader::{Bucket, Db, Direction, Item, Seen};
+use super::source::Source;
 use super::{Error, Result};
 
 /// Buckets within buckets that a check follows; etcd has none below its top level.

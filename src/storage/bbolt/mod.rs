@@ -23,6 +23,7 @@ mod fuzz;
 mod grow;
 mod page;
 mod reader;
+mod source;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
@@ -33,7 +34,8 @@ mod writer;
 pub use check::Totals;
 pub use grow::{Disk, GrowError, Grower, Growth, Pin, Pins, Settled};
 pub use page::Meta;
-pub use reader::{Bucket, Cursor, Db, Direction, Item, Source, Walk};
+pub use reader::{Bucket, Cursor, Db, Direction, Item, Walk};
+pub use source::Source;
 pub use writer::{FIRST_PAGE, Plan, WriteError, Writer};
 
 /// Page size of the files that are written: etcd's on all its machines.

@@ -313,7 +313,7 @@ impl RowsPage {
         ElementBounds { key: start, value: start + key, end: start + key + value }
     }
 
-    fn key_bytes(&self, i: usize) -> &[u8] {
+    pub(super) fn key_bytes(&self, i: usize) -> &[u8] {
         let place = self.place(i);
         &self.bytes[place.key..place.value]
     }

@@ -4,11 +4,9 @@ use super::branches::Branches;
 use super::page::{
     Header, Kind, Meta, PAGE_BYTES_MAX, PAGE_BYTES_MIN, RowsPage, is_intact, parse_bucket,
 };
+use super::source::{ReadAhead, Source};
 use super::{Error, Result};
 use bytes::Bytes;
-use std::fs::File;
-use std::os::unix::fs::FileExt;
-use std::sync::Arc;
 
 /// Levels that a tree may have. Each page of a branch has two children or more in what bbolt
 /// writes, so this is out of reach of any file.
@@ -18,62 +16,6 @@ pub(super) const LEVELS_MAX: usize = 32;
 const RUN_BYTES_MAX: u64 = 512 << 20;
 /// Enough of a page for its header or a whole meta page.
 const META_READ_BYTES: usize = 80;
-
-/// Where a file's bytes come from.
-pub trait Source {
-    /// Fills `buf` from `offset`; an end before that is an error.
-    fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> std::io::Result<()>;
-    /// Bytes there are.
-    fn len(&self) -> std::io::Result<u64>;
-    /// Whether there are none.
-    fn is_empty(&self) -> std::io::Result<bool> {
-        self.len().map(|len| len == 0)
-    }
-}
-
-impl Source for File {
-    fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> std::io::Result<()> {
-        FileExt::read_exact_at(self, buf, offset)
-    }
-
-    fn len(&self) -> std::io::Result<u64> {
-        Ok(self.metadata()?.len())
-    }
-}
-
-impl<S: Source> Source for &S {
-    fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> std::io::Result<()> {
-        (*self).read_exact_at(buf, offset)
-    }
-
-    fn len(&self) -> std::io::Result<u64> {
-        (*self).len()
-    }
-}
-
-impl<S: Source> Source for Arc<S> {
-    fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> std::io::Result<()> {
-        self.as_ref().read_exact_at(buf, offset)
-    }
-
-    fn len(&self) -> std::io::Result<u64> {
-        self.as_ref().len()
-    }
-}
-
-impl Source for Bytes {
-    fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> std::io::Result<()> {
-        let start = usize::try_from(offset).unwrap_or(usize::MAX);
-        let end = start.saturating_add(buf.len());
-        let short = || std::io::Error::from(std::io::ErrorKind::UnexpectedEof);
-        buf.copy_from_slice(self.get(start..end).ok_or_else(short)?);
-        Ok(())
-    }
-
-    fn len(&self) -> std::io::Result<u64> {
-        Ok(Bytes::len(self) as u64)
-    }
-}
 
 /// Which way a walk goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -186,13 +128,13 @@ impl<S: Source> Db<S> {
     }
 
     /// Reads a page of a tree.
-    fn rows(&self, page: u64, seen: &mut Seen) -> Result<RowsPage> {
+    fn rows(&self, page: u64, seen: &mut Seen, ahead: &mut ReadAhead) -> Result<RowsPage> {
         // Who marks pages wants to know of all that belong to one.
         let branches = self.branches.as_ref().filter(|_| seen.careless);
         if let Some(node) = branches.and_then(|branches| branches.get(page)) {
             return Ok(node);
         }
-        let (header, bytes) = self.run(page, &[Kind::Branch, Kind::Leaf], seen)?;
+        let (header, bytes) = self.run_with(page, &[Kind::Branch, Kind::Leaf], seen, ahead)?;
         let node =
             RowsPage::parse(bytes, &header).map_err(|reason| Error::Malformed { page, reason })?;
         if let Some(branches) = branches.filter(|_| !node.is_leaf()) {
@@ -275,6 +217,16 @@ impl<S: Source> Db<S> {
         kinds: &[Kind],
         seen: &mut Seen,
     ) -> Result<(Header, Bytes)> {
+        self.run_with(page, kinds, seen, &mut ReadAhead::default())
+    }
+
+    fn run_with(
+        &self,
+        page: u64,
+        kinds: &[Kind],
+        seen: &mut Seen,
+        ahead: &mut ReadAhead,
+    ) -> Result<(Header, Bytes)> {
         if page >= self.meta.pages {
             return malformed(page, format!("is not below the mark, page {}", self.meta.pages));
         }
@@ -283,8 +235,8 @@ impl<S: Source> Db<S> {
         }
         let size = u64::from(self.meta.page_bytes);
         let io = |source| Error::Io { page, source };
-        let mut bytes = vec![0; self.meta.page_bytes as usize];
-        self.source.read_exact_at(&mut bytes, page * size).map_err(io)?;
+        let mut bytes = Vec::with_capacity(size as usize);
+        ahead.read(&self.source, page * size, size as usize, &mut bytes).map_err(io)?;
         let header = Header::parse(&bytes).map_err(|reason| Error::Malformed { page, reason })?;
         if header.id != page {
             return malformed(page, format!("says that it is page {}", header.id));
@@ -308,9 +260,9 @@ impl<S: Source> Db<S> {
             return malformed(page, "is too large for this machine");
         };
         if run > 1 {
-            let read = bytes.len();
-            bytes.resize(whole, 0);
-            self.source.read_exact_at(&mut bytes[read..], (page + 1) * size).map_err(io)?;
+            ahead
+                .read(&self.source, (page + 1) * size, whole - bytes.len(), &mut bytes)
+                .map_err(io)?;
         }
         if !is_intact(&bytes, &header) {
             return malformed(page, "is not what was written: its checksum differs");
@@ -401,10 +353,10 @@ impl Frame {
     fn new(page: u64, node: RowsPage, low: Option<Bytes>, high: Option<Bytes>) -> Result<Frame> {
         // Keys ascend within the page, so its ends are enough.
         if let Some(last) = node.count().checked_sub(1) {
-            if low.as_ref().is_some_and(|low| node.key(0) < *low) {
+            if low.as_ref().is_some_and(|low| node.key_bytes(0) < &low[..]) {
                 return malformed(page, "begins before the key of its branch");
             }
-            if high.as_ref().is_some_and(|high| node.key(last) >= *high) {
+            if high.as_ref().is_some_and(|high| node.key_bytes(last) >= &high[..]) {
                 return malformed(page, "goes beyond the next key of its branch");
             }
         }
@@ -446,13 +398,21 @@ pub struct Cursor {
     start: Option<Bucket>,
     frames: Vec<Frame>,
     seen: Seen,
+    ahead: ReadAhead,
     failed: bool,
 }
 
 impl Cursor {
     fn new(bucket: &Bucket, direction: Direction, seen: Seen) -> Cursor {
         let start = Some(bucket.clone());
-        Cursor { direction, start, frames: Vec::new(), seen, failed: false }
+        Cursor {
+            direction,
+            start,
+            frames: Vec::new(),
+            seen,
+            ahead: ReadAhead::default(),
+            failed: false,
+        }
     }
 
     fn load<S: Source>(
@@ -465,7 +425,7 @@ impl Cursor {
         if self.frames.len() >= LEVELS_MAX {
             return malformed(page, format!("lies below {LEVELS_MAX} levels of branches"));
         }
-        let node = db.rows(page, &mut self.seen)?;
+        let node = db.rows(page, &mut self.seen, &mut self.ahead)?;
         self.frames.push(Frame::new(page, node, low, high)?);
         Ok(())
     }
@@ -489,7 +449,7 @@ impl Cursor {
                 break;
             }
             // The page that may have the key begins at or before it.
-            let exact = below < frame.node.count() && frame.node.key(below) == from;
+            let exact = below < frame.node.count() && frame.node.key_bytes(below) == from;
             let at = if exact { below } else { below.saturating_sub(1) };
             frame.done = at + 1;
             let high = match at + 1 < frame.node.count() {

@@ -6,11 +6,11 @@
 //! filled further afterwards; then the pages it was written to are given back. A tree of a file can
 //! be resumed from its right edge.
 
-use super::WriteError;
 use super::page::{
     ELEMENT_BYTES, ELEMENTS_MAX, HEADER_BYTES, Header, KEY_BYTES_MAX, Kind, RowsPage,
     VALUE_BYTES_MAX, branch_element, bucket_value, leaf_element,
 };
+use super::{PAGE_BYTES, WriteError};
 use std::io;
 
 /// Children that a branch gets however large they are. bbolt panics on a branch with a single child
@@ -96,10 +96,10 @@ impl Leaf {
             || (self.bytes() + more <= fill.leaf_bytes && self.rows.len() < ELEMENTS_MAX)
     }
 
-    /// The page without padding; the elements stand before the data.
+    /// The page without its padding, but with room for it; the elements stand before the data.
     fn encode(&self, id: u64, overflow: u32) -> Vec<u8> {
         let count = self.rows.len() as u16;
-        let mut page = Vec::with_capacity(self.bytes());
+        let mut page = Vec::with_capacity((overflow as usize + 1) * PAGE_BYTES);
         page.extend_from_slice(&Header { id, kind: Kind::Leaf, count, overflow }.bytes());
         let mut pos = (self.rows.len() * ELEMENT_BYTES) as u32;
         for (bucket, key, value) in &self.rows {

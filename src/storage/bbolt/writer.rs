@@ -75,6 +75,8 @@ impl Plan {
 struct Tail<W> {
     out: W,
     next: u64,
+    /// Pages are counted, and not made.
+    plans_only: bool,
 }
 
 impl<W: Write> Pages for Tail<W> {
@@ -85,11 +87,13 @@ impl<W: Write> Pages for Tail<W> {
     fn put(&mut self, bytes: usize, encode: impl FnOnce(u64, u32) -> Vec<u8>) -> io::Result<Run> {
         let page = self.next;
         let pages = (bytes + SUM_BYTES).div_ceil(PAGE_BYTES);
-        let mut run = encode(page, pages as u32 - 1);
-        debug_assert_eq!(run.len(), bytes);
-        run.resize(pages * PAGE_BYTES, 0);
-        seal(&mut run);
-        self.out.write_all(&run)?;
+        if !self.plans_only {
+            let mut run = encode(page, pages as u32 - 1);
+            debug_assert_eq!(run.len(), bytes);
+            run.resize(pages * PAGE_BYTES, 0);
+            seal(&mut run);
+            self.out.write_all(&run)?;
+        }
         self.next += pages as u64;
         Ok(Run { page, pages: pages as u64 })
     }
@@ -109,10 +113,20 @@ pub struct Writer<W> {
     open: Option<(Vec<u8>, Tree)>,
 }
 
+impl Writer<io::Sink> {
+    /// One that makes nothing but the plan.
+    pub fn planning() -> Self {
+        let mut writer = Writer::new(io::sink());
+        writer.tail.plans_only = true;
+        writer
+    }
+}
+
 impl<W: Write> Writer<W> {
     /// `out` takes the pages behind the meta pages, in order.
     pub fn new(out: W) -> Self {
-        Writer { tail: Tail { out, next: FIRST_PAGE }, root: Tree::new(FILL), open: None }
+        let tail = Tail { out, next: FIRST_PAGE, plans_only: false };
+        Writer { tail, root: Tree::new(FILL), open: None }
     }
 
     /// What the pages go to.

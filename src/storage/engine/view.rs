@@ -238,7 +238,7 @@ pub struct Rows {
 
 impl Rows {
     /// Whoever takes the values drops them soon: they need no bytes of their own.
-    fn lend(&mut self) {
+    pub fn lend(&mut self) {
         if let Some(below) = &mut self.below {
             below.lends = true;
         }
@@ -272,11 +272,12 @@ impl Iterator for Rows {
             if let Err(error) = self.peek() {
                 return Some(Err(error));
             }
-            let first = self.memtables.iter().filter_map(Source::key).min().cloned();
+            let first = self.memtables.iter().filter_map(Source::key).min();
             let Some(first) = first else { return self.next.take().map(Ok) };
-            if self.next.as_ref().is_some_and(|(key, _)| *key < first) {
+            if self.next.as_ref().is_some_and(|(key, _)| key < first) {
                 return self.next.take().map(Ok);
             }
+            let first = first.clone();
             self.next.take_if(|(key, _)| *key == first);
             let mut newest = None;
             for memtable in

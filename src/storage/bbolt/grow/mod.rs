@@ -36,7 +36,8 @@ mod tests;
 mod twin;
 
 use super::page::{Meta, SUM_BYTES};
-use super::reader::{Db, Source};
+use super::reader::Db;
+use super::source::Source;
 use super::tree::{Fill, Run, Tree, refused};
 use super::{Error, WriteError};
 use bytes::Bytes;

@@ -2,7 +2,8 @@
 
 use super::super::Error;
 use super::super::page::{Kind, Meta, RowsPage, parse_bucket, parse_freelist};
-use super::super::reader::{Db, LEVELS_MAX, Metas, Seen, Source};
+use super::super::reader::{Db, LEVELS_MAX, Metas, Seen};
+use super::super::source::Source;
 use super::super::tree::{Children, Pages, Run, Tree};
 use super::pins::Pins;
 use super::runs::Runs;

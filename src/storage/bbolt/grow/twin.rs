@@ -1,6 +1,6 @@
 //! A disk in memory that remembers every write since the first, and can be lost at any instant.
 
-use super::super::reader::Source;
+use super::super::source::Source;
 use super::Disk;
 use crate::base::fuzz::Dice;
 use bytes::Bytes;

@@ -33,8 +33,10 @@ use crate::pb::raftpb::Message;
 use crate::storage::image::Image;
 
 const PATH: &str = "/raft/snapshot";
-/// A peer that has everything looks it through and syncs it before it answers.
+/// A peer that has everything looks it through and syncs it before it answers: it has so long,
+/// and a second more for so many bytes.
 const ANSWER_WAIT: Duration = Duration::from_secs(300);
+const CHECKED_BYTES_PER_SECOND_MIN: u64 = 20_000_000;
 
 type Body = StreamBody<futures_util::stream::BoxStream<'static, io::Result<Frame<Bytes>>>>;
 
@@ -108,7 +110,8 @@ async fn prepare_and_post(contact: &Contact, outgoing: Outgoing) -> io::Result<u
     );
     failpoint::io(failpoint::SNAP_SEND)?;
     let url = contact.picker.pick()?;
-    let posted = post(contact, &url, message, database).await;
+    let patience = ANSWER_WAIT + Duration::from_secs(size / CHECKED_BYTES_PER_SECOND_MIN);
+    let posted = post(contact, &url, message, database, patience).await;
     if posted.is_err() {
         contact.picker.unreachable(&url);
     }
@@ -120,6 +123,7 @@ async fn post(
     url: &Url,
     message: Message,
     database: Box<dyn Image>,
+    patience: Duration,
 ) -> io::Result<()> {
     let config = &contact.context.config;
     let mut client = dial(&config.connector, url, config.dial_timeout).await?;
@@ -133,7 +137,7 @@ async fn post(
         made = make(message, database, chunks) => {
             // IMPORTANT: with an error the connection goes, so that a part is never taken for all.
             drop(made?);
-            let answer = timeout(ANSWER_WAIT, answering).await;
+            let answer = timeout(patience, answering).await;
             answer.map_err(|_| timed_out("answer"))?.map_err(io::Error::other)?
         }
     };
