@@ -55,6 +55,8 @@ pub struct Published {
     pub(super) auth_changes: watch::Sender<u64>,
     /// Whether the cluster has removed this member.
     removed: watch::Sender<bool>,
+    /// Changes with each snapshot of a leader's that is installed.
+    installs: watch::Sender<()>,
     /// Why the store was given up, until another is in its place.
     given_up: watch::Sender<Option<String>>,
     /// Whether there is no such reason: each call looks.
@@ -99,6 +101,7 @@ impl Published {
             auth: OnceLock::new(),
             auth_changes: watch::Sender::default(),
             removed: watch::Sender::default(),
+            installs: watch::Sender::default(),
             given_up: watch::Sender::default(),
             has_store: AtomicBool::new(true),
             inbox,
@@ -181,6 +184,17 @@ impl Published {
     pub async fn store_present(&self) {
         // As above.
         let _ = self.given_up.subscribe().wait_for(Option::is_none).await;
+    }
+
+    /// A leader's snapshot is installed. Nobody answers the proposals that it covers.
+    pub fn publish_installed(&self) {
+        self.installs.send_replace(());
+    }
+
+    /// Returns when the next one is.
+    pub async fn next_install(&self) {
+        // As above.
+        let _ = self.installs.subscribe().changed().await;
     }
 
     /// Returns once the entry at `index` is applied; an error if the store has not taken it.

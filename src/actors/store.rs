@@ -236,6 +236,7 @@ impl StoreActor {
                 let Agreed { machine, cluster } = &self.replica.state;
                 let members = cluster.members().iter().cloned().collect();
                 self.tell_raft(ToRaft::Installed { index, members });
+                self.shared.publish_installed();
                 metrics().apply_snapshot_in_progress.set(0);
                 let revision = machine.revision();
                 tracing::info!(

@@ -44,7 +44,12 @@ pub async fn publish(core: &Core, config: &Config, connector: &Connector) {
     let urls: Vec<String> = config.advertise_client_urls.iter().map(ToString::to_string).collect();
     loop {
         core.shared.store_present().await;
-        match announce(core, &config.name, &urls).await {
+        let announced = tokio::select! {
+            announced = announce(core, &config.name, &urls) => announced,
+            // It may have come within the snapshot, and would be waited for until its time is over.
+            () = core.shared.next_install() => continue,
+        };
+        match announced {
             Ok(_) => break,
             Err(error) => {
                 tracing::warn!(?error, "failed to publish local member to cluster through raft");

@@ -237,6 +237,9 @@ async fn behind_are_those_who_join_after_the_log_was_released() {
         new.start(BRIEF);
         new.logged(APPLIED).await;
         new.logged("ready to serve client requests").await;
+        let log = new.log();
+        let (_, since) = log.split_once(APPLIED).unwrap();
+        assert!(!since.contains("failed to publish"), "it waited for a timeout:{since}");
         if !is_learner {
             assert_same(&new, &cluster[0]).await;
         }
