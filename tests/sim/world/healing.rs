@@ -1,5 +1,6 @@
 //! Damage to stores and logs, and the rounds in which members compare and exchange their stores.
 
+use super::members::DONORS;
 use super::{TICK, World};
 use crate::bug::Bug;
 use crate::invariants::Check;
@@ -30,7 +31,7 @@ impl World {
             node.disk.cut(&mut self.chance);
             // An engine that is ahead of the log would give the cut away.
             node.engine = Arc::default();
-        } else if self.nodes.values().all(|node| node.gone || !node.damaged) {
+        } else if self.nodes.values().all(|node| node.gone || !node.damaged) && self.has_copy(id) {
             self.say(|| format!("the store of {id} is damaged"));
             let node = self.nodes.get_mut(&id).expect("an id of ours");
             node.damaged = node.joined;
@@ -38,6 +39,14 @@ impl World {
                 life.engine().failure.get_or_init(|| BackendError("a checksum differs".to_owned()));
             }
         }
+    }
+
+    /// Whether another member that stays has what this one's log has let go of. The only copy of a
+    /// store cannot be had back from anywhere.
+    fn has_copy(&self, id: u64) -> bool {
+        let released = self.nodes[&id].disk.snapshot().map_or(0, |state| state.index);
+        let mut donors = (1..=DONORS).filter(|other| *other != id);
+        donors.any(|other| self.nodes[&other].disk.synced_commit(self.now) >= released)
     }
 
     /// What StoreActor does by itself, if a round is due at this tick.

@@ -19,7 +19,7 @@ const MEMBERS_MAX: u64 = 6;
 /// Addresses for members; whoever comes may get that of someone who went.
 const HOSTS: u64 = 9;
 /// Founders that stay where stores are damaged.
-const DONORS: u64 = 2;
+pub(super) const DONORS: u64 = 2;
 /// A new member starts late at most, in microseconds.
 const START_MAX: u64 = 8_000_000;
 /// How often a member that joins looks for one that knows of it, and one that is still needed
