@@ -67,7 +67,7 @@ func parse() options {
 	flag.BoolVar(&o.list, "list", false, "print the selected tests and stop")
 	flag.BoolVar(&o.buildOnly, "build-only", false, "build suite and tools and stop")
 	flag.BoolVar(&o.netns, "netns", false, "run in a network namespace of its own (needs unshare and ip)")
-	flag.BoolVar(&o.serverOutput, "server-output", false, "keep what the servers print in the log of each test")
+	flag.BoolVar(&o.serverOutput, "server-output", true, "keep what the servers print in the log of each test; a false alarm there fails it")
 	flag.BoolVar(&o.proxy, "proxy", false, "clients reach each member through a gRPC proxy (etcd's build tag cluster_proxy); the ledger is left alone")
 	flag.IntVar(&o.jobs, "jobs", 1, "tests to run at a time; more than one implies --netns, a namespace for each")
 	flag.IntVar(&o.repeat, "repeat", 1, "run the selection this many times; a test passes if it always does")
