@@ -239,7 +239,7 @@ func runOne(going context.Context, o options, s *suite, name string, round int, 
 	text, alarm := readTail(log.Name()), harness.AlarmIn(log.Name())
 	switch {
 	case r.Why != "":
-	case alarm != "":
+	case alarm != "" && !corrupting.MatchString(test):
 		r.Why = "a false alarm: " + alarm
 	case strings.Contains(text, "panic: test timed out after"):
 		r.Why = "timed out after " + deadline.String()
@@ -254,6 +254,9 @@ func runOne(going context.Context, o options, s *suite, name string, round int, 
 	}
 	return r
 }
+
+// corrupting are the tests that change a member's database behind its back: an alarm there is a true one.
+var corrupting = regexp.MustCompile(`^Test(EtcdCorruptHash|HTTPLivezReadyzHandler|\w+CheckDetects?Corruption(WithFeatureGate)?)$`)
 
 // environment is what the tests see of ours: the suite writes its environment into every log, and
 // logs become public artifacts; a stray ETCD_ variable would also reconfigure the servers.
