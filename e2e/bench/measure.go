@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"rusd/e2e/harness"
@@ -158,4 +159,11 @@ func parseTool(out string) (s sample, ok bool) {
 	number := func(text string) float64 { n, _ := strconv.ParseFloat(text, 64); return n }
 	pcts = pcts[len(pcts)-2:]
 	return sample{Rate: number(rates[len(rates)-1][1]), P50: number(pcts[0][2]) * 1000, P99: number(pcts[1][2]) * 1000}, true
+}
+
+// ownCPU is the seconds that this process has taken.
+func ownCPU() float64 {
+	var used syscall.Rusage
+	step.Must(syscall.Getrusage(syscall.RUSAGE_SELF, &used))
+	return time.Duration(used.Utime.Nano() + used.Stime.Nano()).Seconds()
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"math/rand"
 	"sync/atomic"
 	"time"
 
@@ -18,7 +19,7 @@ import (
 func flood(c *cluster, r row) (s sample) {
 	c.load(2*pageKeys, podName, 100)
 	all := func(when string) {
-		for _, p := range []probe{{"puts", 500}, {"reads", 500}, {"pages", 100}} {
+		for _, p := range []probe{{"puts", 500}, {"reads", 500}, {"pages", 100}, {bareSyncs, 200}} {
 			s.more = append(s.more, c.probe(p, when, func() { time.Sleep(3 * time.Second) }))
 		}
 	}
@@ -52,5 +53,27 @@ func flood(c *cluster, r row) (s sample) {
 	step.Must(<-ended)
 	time.Sleep(time.Second)
 	s.more = append(s.more, c.puts(500, afterIt, func() { time.Sleep(3 * time.Second) }))
+	return s
+}
+
+// writeFlood has callers on one core put large values below a prefix of their own, for five seconds.
+func writeFlood(c *cluster, r row) (s sample) {
+	const pace = 500
+	before := c.puts(pace, beforeIt, func() { time.Sleep(3 * time.Second) })
+	value := make([]byte, r.size)
+	rand.Read(value)
+	var puts atomic.Int64
+	beside := c.puts(pace, besideIt, func() {
+		began := time.Now()
+		harness.OnOneCore(func() {
+			c.calls(r, func(conn *grpc.ClientConn, i int) {
+				for ; time.Since(began) < 5*time.Second; puts.Add(1) {
+					ask[*pb.PutResponse](conn, &pb.PutRequest{Key: []byte(podName(i)), Value: value})
+				}
+			})
+		})
+		s.Rate = float64(puts.Load()) / time.Since(began).Seconds()
+	})
+	s.more = []sample{before, beside}
 	return s
 }

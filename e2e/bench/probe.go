@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"strconv"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/gogo/protobuf/proto"
@@ -24,6 +25,8 @@ const (
 	// A request is given up when etcd gives up a put. One that is refused counts as much.
 	probePatience = 7 * time.Second
 	pageKeys      = 500
+	// The kind of probe that asks no server: what kernel and disk alone make of a put.
+	bareSyncs = "syncs of a file"
 )
 
 // A probe is requests of a kind, so many a second, whose latency is a line of the table.
@@ -73,6 +76,14 @@ func sendProbes(addr, kind, pace string) {
 		defer cancel()
 		_, err := harness.Call(ctx, conn, probeKinds[kind]())
 		return err
+	}
+	if kind == bareSyncs {
+		file := step.Get(os.CreateTemp("", "syncs"))
+		step.Must(os.Remove(file.Name()))
+		send = func() error {
+			_, err := file.WriteAt(make([]byte, 256), 0)
+			return errors.Join(err, syscall.Fdatasync(int(file.Fd())))
+		}
 	}
 	ended := make(chan struct{})
 	go func() {

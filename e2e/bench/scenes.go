@@ -42,6 +42,9 @@ const (
 	plainCopy      = "– as many bytes from a file, by a socket, into another"
 )
 
+// theClient is a line with what the bench itself takes to read the answers.
+const theClient = "– their client"
+
 const podsPrefix = "/registry/pods/"
 
 // podName is as long as Kubernetes' keys get: 100 bytes.
@@ -66,9 +69,10 @@ func pages(c *cluster, r row) sample {
 			}
 		})
 	}
+	own := ownCPU()
 	first, again := c.measured(pass), c.measured(pass)
 	again.Row = readBefore
-	first.more = []sample{again}
+	first.more = []sample{again, {Row: theClient, CPU: (ownCPU() - own) * 1000 / float64(2*r.total)}}
 	return first
 }
 

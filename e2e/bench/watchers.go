@@ -63,7 +63,7 @@ func fanOut(c *cluster, r row) (s sample) {
 	defer cancel()
 	each := r.events / r.clients
 	streams := c.watch(ctx, r, each, func(int) *pb.WatchCreateRequest { return &pb.WatchCreateRequest{Key: []byte("event")} })
-	before := c.used()
+	before, own := c.used(), ownCPU()
 	for range r.total {
 		time.Sleep(20 * time.Millisecond)
 		began := time.Now()
@@ -78,6 +78,7 @@ func fanOut(c *cluster, r row) (s sample) {
 		s.Took = append(s.Took, milliseconds(began))
 	}
 	s.RSS, s.CPU = c.peak(), (c.used().cpu-before.cpu)*1000/float64(r.total)
+	s.more = []sample{{Row: theClient, CPU: (ownCPU() - own) * 1000 / float64(r.total)}}
 	return s
 }
 
