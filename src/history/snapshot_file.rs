@@ -3,6 +3,7 @@
 use super::target::{create_private, parent};
 use super::{Console, Error, Result};
 use crate::storage::bbolt::{FIRST_PAGE, PAGE_BYTES, WriteError, Writer};
+use crate::storage::streamed::Streamed;
 use ring::digest::{Context, SHA256};
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write as _};
@@ -16,7 +17,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 pub struct SnapshotFile {
     draft: Draft,
     path: PathBuf,
-    writer: Writer<BufWriter<File>>,
+    writer: Writer<BufWriter<Streamed>>,
 }
 
 /// The name of the file until it is whole; it goes when this is dropped.
@@ -38,7 +39,8 @@ impl SnapshotFile {
         // That of a killed process, which in a container had the same id.
         drop(Draft(name.clone().into()));
         let file = create_private(name.as_ref()).map_err(Error::at(path.display()))?;
-        let (draft, mut out) = (Draft(name.into()), BufWriter::with_capacity(CHUNK_BYTES, file));
+        let draft = Draft(name.into());
+        let mut out = BufWriter::with_capacity(CHUNK_BYTES, Streamed::new(file));
         out.write_all(&[0; FIRST_PAGE as usize * PAGE_BYTES]).map_err(Error::at(path.display()))?;
         Ok(SnapshotFile { draft, path: path.to_owned(), writer: Writer::new(out) })
     }
@@ -57,14 +59,11 @@ impl SnapshotFile {
     pub fn finish(self, console: &mut dyn Console) -> Result<()> {
         let (plan, out) = self.writer.finish().map_err(|error| failed(&self.path, error))?;
         let seal = || {
-            let file = out.into_inner()?;
+            let out = out.into_inner()?;
+            let file = out.file();
             file.write_all_at(&plan.meta_pages(1), 0)?;
-            // The digest begins with the pages that are known last. The disk works meanwhile.
-            std::thread::scope(|scope| {
-                let syncing = scope.spawn(|| file.sync_data());
-                append_digest(&file, plan.file_bytes(), console)?;
-                syncing.join().expect("a sync does not panic")
-            })?;
+            // The digest begins with the pages that are known last.
+            append_digest(file, plan.file_bytes(), console)?;
             file.sync_data()?;
             fs::rename(&self.draft.0, &self.path)?;
             File::open(parent(&self.path))?.sync_all()

@@ -10,8 +10,10 @@ use super::{Error, Result};
 use crate::pb::mvccpb::KeyValue;
 use bytes::Bytes;
 use foldhash::fast::RandomState;
+use hashbrown::hash_table::{Entry, HashTable};
 use prost::Message as _;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
+use std::hash::BuildHasher as _;
 use std::ops::ControlFlow;
 
 /// What the keys and values may weigh that are held in memory to be sorted or compared.
@@ -39,6 +41,9 @@ pub struct State {
 
 /// Where a key's newest row is.
 struct Newest {
+    key: Box<[u8]>,
+    /// Of the key, or a table that grows would fetch each from memory again.
+    hash: u64,
     file: u32,
     row: u32,
     lease: i64,
@@ -50,7 +55,7 @@ impl State {
         let (archive, mut names) = (reading.archive, parts(moment, KEY_BUCKET));
         let base_files = names.len();
         names.extend(moment.pieces.clone().map(|number| moment.stretch.id.piece(number)));
-        let mut newest = HashMap::<Box<[u8]>, Newest, RandomState>::default();
+        let (mut newest, hasher) = (HashTable::<Newest>::new(), RandomState::default());
         let mut files = Vec::with_capacity(names.len());
         let mut granted = BTreeMap::new();
         let mut reached = moment.base.revision;
@@ -69,11 +74,21 @@ impl State {
                     }
                 }
                 counts[row] = rows == Rows::History || change.revision == moment.revision;
-                if change.is_deletion {
-                    newest.remove(&change.key[..]);
-                } else if keys.has(&change.key) {
-                    let (file, row, lease) = (files.len() as u32, row as u32, change.lease);
-                    newest.insert(change.key[..].into(), Newest { file, row, lease });
+                if !keys.has(&change.key) {
+                    continue;
+                }
+                let (key, hash) = (&change.key[..], hasher.hash_one(&change.key[..]));
+                let (file, row, lease) = (files.len() as u32, row as u32, change.lease);
+                match newest.entry(hash, |it| it.hash == hash && *it.key == *key, |it| it.hash) {
+                    Entry::Occupied(known) if change.is_deletion => drop(known.remove()),
+                    Entry::Occupied(known) => {
+                        let known = known.into_mut();
+                        (known.file, known.row, known.lease) = (file, row, lease);
+                    }
+                    Entry::Vacant(_) if change.is_deletion => {}
+                    Entry::Vacant(place) => {
+                        place.insert(Newest { key: key.into(), hash, file, row, lease });
+                    }
                 }
             }
             granted.extend(index.leases.into_iter().filter(|(_, seconds)| *seconds > 0));
@@ -81,7 +96,7 @@ impl State {
             Ok(ControlFlow::Continue(()))
         })?;
         let mut leases = BTreeMap::new();
-        for Newest { file, row, lease } in newest.values() {
+        for Newest { file, row, lease, .. } in &newest {
             files[*file as usize].1[*row as usize] = true;
             if *lease != 0 {
                 leases.insert(*lease, granted.get(lease).copied());

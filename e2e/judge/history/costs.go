@@ -48,16 +48,18 @@ func steady(n *harness.Node, seconds int, acknowledged *sync.Map) float64 {
 	return took[len(took)*99/100]
 }
 
-// latency measures puts with and without a recorder in turns, then how old the oldest put gets that is not safe.
+// latency measures puts with and without a recorder in turns. Its folder is in memory, for want of a second disk: on the
+// member's own, each sync of a piece holds up the log's. Two rounds without one, compared alike, tell the noise.
 func (j *judge) latency(server string) {
-	const rounds, seconds = 10, 6
+	const rounds, seconds = 24, 2
 	members := harness.Started(harness.Opts{Bins: []string{server}})
 	defer harness.Discard(members)
 	n, t := members[0], InFolder(j.Rusd)
-	defer os.RemoveAll(t.dir)
+	t.place = step.Get(os.MkdirTemp("/dev/shm", "history-"))
+	defer os.RemoveAll(t.place)
 	recorder := t.Record(members)
 	defer recorder.Kill()
-	var with, without, cpu []float64
+	var with, without, again, cpu []float64
 	for range rounds {
 		t.Reach(1, n)
 		before := recorder.CPU()
@@ -65,8 +67,25 @@ func (j *judge) latency(server string) {
 		cpu = append(cpu, (recorder.CPU()-before)/seconds)
 		recorder.Term()
 		without = append(without, steady(n, seconds, new(sync.Map)))
+		again = append(again, steady(n, seconds, new(sync.Map)))
 		step.Must(recorder.Start())
 	}
+	usual := harness.Median(slices.Concat(without, again))
+	slowdown := harness.Median(with) / usual
+	fmt.Printf("     p99 %.2f ms with a recorder, %.2f without: %.2f times (without against without: %.2f); it takes %.1f%% of a core\n",
+		harness.Median(with), usual, slowdown, harness.Median(again)/harness.Median(without), 100*harness.Median(cpu))
+	if slowdown > slowdownMax {
+		step.Failf("promised are %v times", slowdownMax)
+	}
+}
+
+// age measures how old the oldest put gets that is not safe on the disk.
+func (j *judge) age(server string) {
+	members := harness.Started(harness.Opts{Bins: []string{server}})
+	defer harness.Discard(members)
+	n, t := members[0], InFolder(j.Rusd)
+	defer os.RemoveAll(t.dir)
+	defer t.Record(members).Kill()
 	t.Reach(1, n)
 	var acknowledged sync.Map
 	var age time.Duration
@@ -78,11 +97,9 @@ func (j *judge) latency(server string) {
 		}
 	}
 	step.Must(<-done)
-	fmt.Printf("     p99 in ms with a recorder %.2f, without %.2f\n", with, without)
-	slowdown := harness.Median(with) / harness.Median(without)
-	fmt.Printf("     %.2f times; the recorder takes %.0f%% of a core; all is safe after %.2f s\n", slowdown, 100*harness.Median(cpu), age.Seconds())
-	if slowdown > slowdownMax || age > ageMax {
-		step.Failf("promised are %v times and %v", slowdownMax, ageMax)
+	fmt.Printf("     all is safe after %.2f s\n", age.Seconds())
+	if age > ageMax {
+		step.Failf("promised are %v", ageMax)
 	}
 }
 

@@ -35,12 +35,15 @@ func run(f *harness.Flags) {
 	f.IntVar(&j.moments, "moments", 200, "revisions that are saved and restored in each case")
 	seed := f.Int64("seed", 1, "of the faults and the revisions")
 	costs := f.Bool("costs", false, "measure instead, on an idle machine with 20 GB of free disk")
+	other := f.String("other", "", "a further etcd to record, such as a 3.4")
 	cases := f.Cases()
 	f.Parse()
 	j.random = rand.New(rand.NewSource(*seed))
 	etcd := func(minor string) string { return harness.BuildEtcd(j.bin, minor) }
 	if *costs {
-		cases.Run("latency", func() { j.latency(etcd("3.7")) })
+		cases.Run("latency of etcd", func() { j.latency(etcd("3.7")) })
+		cases.Run("latency of rusd", func() { j.latency(f.Rusd) })
+		cases.Run("age", func() { j.age(etcd("3.7")) })
 		cases.Run("memory", j.memory)
 		cases.Run("save", j.saveTime)
 		cases.End()
@@ -48,6 +51,9 @@ func run(f *harness.Flags) {
 	}
 	for _, minor := range []string{"3.5", "3.6", "3.7"} {
 		cases.Run("etcd "+minor, func() { j.drill(InFolder(f.Rusd), etcd(minor), etcd(minor)) })
+	}
+	if *other != "" {
+		cases.Run("other", func() { j.drill(InFolder(f.Rusd), *other, *other) })
 	}
 	cases.Run("rusd", func() { j.drill(InFolder(f.Rusd), f.Rusd, etcd("3.5"), f.Rusd) })
 	cases.Run("bucket", func() { j.bucket(etcd("3.7")) })

@@ -12,9 +12,9 @@ use crate::history::format::{Block, Index};
 use crate::history::member::Member;
 use crate::history::when::millis;
 use crate::pb::mvccpb::Event;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use prost::Message as _;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
@@ -38,6 +38,10 @@ const QUESTIONS_TIMEOUT: Duration = Duration::from_millis(300);
 const LEASES_ASKED_MAX: usize = 32;
 const LEASES_OWED_MAX: usize = 100_000;
 
+/// How long events gather, and so how late their times may be; not if that brings so many bytes.
+const GATHER_PAUSE: Duration = Duration::from_millis(20);
+const GATHER_BYTES_MAX: usize = 64 * 1024;
+
 /// Why it is over.
 pub enum Ending {
     /// The stretch can go on, perhaps with another member.
@@ -59,6 +63,8 @@ pub struct Following<'a> {
     pub may_lose_deletions: bool,
     pub stretch: StretchId,
     pub backlog: RefCell<Backlog>,
+    /// Calls of [`Following::in_a_hurry`] under way.
+    pub hurried: Cell<u32>,
 }
 
 /// How the reader of the watch and the writer of pieces wake each other.
@@ -112,7 +118,17 @@ impl Following<'_> {
     /// Reads a watch until a compaction ends it; that one's revision, which is above `start`.
     async fn watch(&self, start: i64, bells: &Bells) -> Result<i64> {
         let mut watch = self.member.watch(start).await?;
-        while let Some(response) = watch.message().await? {
+        let mut gathered_bytes = 0;
+        loop {
+            let message = match watch.message().now_or_never() {
+                Some(message) => message,
+                None => {
+                    self.gather(std::mem::take(&mut gathered_bytes));
+                    watch.message().await
+                }
+            };
+            let Some(response) = message? else { break };
+            gathered_bytes += response.events.iter().map(|event| event.len()).sum::<usize>();
             if response.compact_revision > start {
                 return Ok(response.compact_revision);
             }
@@ -129,6 +145,22 @@ impl Following<'_> {
             }
         }
         Err(Error::Cluster("the watch was closed".to_owned()).into())
+    }
+
+    /// Lets events gather in the socket, unless so many bytes have just come or something is in a
+    /// hurry. The whole thread sleeps: one that waits for the socket is woken by each event.
+    fn gather(&self, bytes: usize) {
+        if (1..GATHER_BYTES_MAX).contains(&bytes) && self.hurried.get() == 0 {
+            std::thread::sleep(GATHER_PAUSE);
+        }
+    }
+
+    /// Does work of many steps, none of which is to wait while events gather.
+    pub async fn in_a_hurry<T>(&self, work: impl Future<Output = T>) -> T {
+        self.hurried.update(|count| count + 1);
+        let done = work.await;
+        self.hurried.update(|count| count - 1);
+        done
     }
 
     fn take(&self, events: Vec<bytes::Bytes>, is_fragment: bool) -> Result<()> {
@@ -198,7 +230,7 @@ impl Following<'_> {
     /// False if another recorder has written the piece of this number.
     async fn append(&self, mut piece: Block, leases: &mut Leases) -> Result<bool> {
         self.doubt(&piece.index).await;
-        leases.fill(&self.member, &mut piece.index).await;
+        self.in_a_hurry(leases.fill(&self.member, &mut piece.index)).await;
         let (stretch, own) = (self.stretch, piece.index.position.clone());
         let end = self.recorder.with_archive(move |archive| archive.append(stretch, piece)).await?;
         let is_own = end == own;

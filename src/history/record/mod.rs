@@ -139,7 +139,8 @@ impl Recorder<'_> {
             tracing::warn!("etcd before 3.4.36 and 3.5.18 can hide a deletion when it compacts");
         }
         let backlog = RefCell::new(Backlog::new(end, revision, asked_ms));
-        Ok(Following { recorder: self, member, may_lose_deletions, stretch, backlog })
+        let hurried = Cell::new(0);
+        Ok(Following { recorder: self, member, may_lose_deletions, stretch, backlog, hurried })
     }
 
     async fn begin_stretch(

@@ -70,7 +70,7 @@ impl Upkeep {
         // Beforehand, since the end of the connection breaks it off.
         self.tried = Some(SystemClock.now());
         self.pause = (self.pause * 2).clamp(RETRY_PAUSE.0, RETRY_PAUSE.1);
-        match self.take_base(on).await {
+        match on.in_a_hurry(self.take_base(on)).await {
             Ok(revision) => {
                 tracing::info!(revision, "took a snapshot");
                 on.recorder.doubted.update(|doubted| doubted.filter(|at| *at > revision));
