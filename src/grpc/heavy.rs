@@ -18,12 +18,11 @@ const PREFIX_FOLDERS: usize = 2;
 /// Bytes of a key in which they are looked for.
 const PREFIX_BYTES_MAX: usize = 128;
 
-/// A party that has so many jobs waiting floods. Beside light calls it rests after each for so many
-/// times as long as that took: sending costs more than reading, and on processors that are all busy
-/// a put waits for the kernel at each of its threads.
+/// A party that has so many jobs waiting floods. Beside light calls it rests so long after each: on
+/// processors that are all busy a put waits for the kernel at each of its threads. The time of the
+/// job is no measure for it, since a piece takes far longer to send than to read.
 const FLOOD_JOBS: usize = 16;
-const FLOOD_REST_FACTOR: u32 = 3;
-const FLOOD_REST_MAX: Duration = Duration::from_millis(1);
+const FLOOD_REST: Duration = Duration::from_micros(400);
 /// For so long after a light call more are expected.
 const LIGHT_CALLS_FOR: Duration = Duration::from_secs(1);
 
@@ -103,7 +102,7 @@ fn work_off(mut next: Option<(Party, Job)>) {
         let ended = SystemClock.now();
         let took = ended.duration_since(begun);
         if QUEUE.lock().waiting(&party) >= FLOOD_JOBS && LIGHT_CALLS.are_recent(ended) {
-            std::thread::sleep((took * FLOOD_REST_FACTOR).min(FLOOD_REST_MAX));
+            std::thread::sleep(FLOOD_REST);
         }
         let mut queue = QUEUE.lock();
         queue.end(&party, took);
