@@ -89,6 +89,8 @@ pub struct Parts {
     pub checkpointer: CheckpointerHandle,
     /// Segments of the WAL that stay at least; `None`: all.
     pub segments_kept: Option<usize>,
+    /// Entries from one snapshot to the next, as a rule.
+    pub snapshot_count: u64,
     /// Entries before a snapshot that stay for members that are behind.
     pub catchup_entries: u64,
     /// `member/snap`.
@@ -103,8 +105,7 @@ pub struct RaftActor {
     node: RaftNode<WalReader, Waiter, Reader>,
     log: LogWriter,
     trimmer: Trimmer,
-    /// Entries up to here are needed by nobody since the newest snapshot.
-    floor: u64,
+    kept: snapshots::Kept,
     /// Until then what is saved is written by this actor.
     saves_here: Option<Instant>,
     /// A timer is armed that takes up what waits in the inbox.
@@ -121,7 +122,7 @@ impl RaftActor {
         RaftActor {
             node: RaftNode::new(driver, gone, now),
             trimmer: wal.trimmer(),
-            floor: 0,
+            kept: snapshots::Kept::default(),
             log: LogWriter::new(wal, parts.clock.clone()),
             saves_here: None,
             gathering: false,

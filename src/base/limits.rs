@@ -100,11 +100,8 @@ pub const LEASE_CHECKPOINTS_PER_ENTRY_MAX: usize = 1000;
 /// Checkpoints proposed at once, so that a wave of them leaves room for others.
 pub const LEASE_CHECKPOINTS_PER_LOOK_MAX: usize = 20 * LEASE_CHECKPOINTS_PER_ENTRY_MAX;
 /// Bytes that the log may grow behind the newest snapshot before one is asked for, however few
-/// entries they are.
-pub const LOG_BYTES_PER_SNAPSHOT_MAX: u64 = 1024 * 1024 * 1024;
-/// Segments of the log, of 64 MB each, that stay at most for members that are behind, however many
-/// entries `--experimental-snapshot-catchup-entries` asks for.
-pub const WAL_SEGMENTS_FOR_PEERS: usize = 32;
+/// entries they are: three segments, so that a start needs no more than `--max-wals` keeps anyway.
+pub const LOG_BYTES_PER_SNAPSHOT_MAX: u64 = 192_000_000;
 /// Snapshots on their way to members at once (etcd v3.5.17 `server/etcdserver/server.go`
 /// maxInFlightMsgSnap).
 pub const SNAPSHOTS_SENDING_MAX: usize = 16;

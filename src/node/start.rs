@@ -155,6 +155,7 @@ pub async fn start(
         transport: transport.clone(),
         checkpointer: checkpointer.clone(),
         segments_kept: (config.max_wals > 0).then_some(config.max_wals),
+        snapshot_count: config.snapshot_count,
         catchup_entries: config.snapshot_catchup_entries,
         snap_dir: dir.snap(),
         shared: base.shared.clone(),

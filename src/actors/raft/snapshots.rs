@@ -12,7 +12,6 @@
 use super::{Parts, RaftActor, Written};
 use crate::base::failpoint;
 use crate::base::ids::MemberId;
-use crate::base::limits;
 use crate::base::release;
 use crate::cluster::members::Member;
 use crate::obs::log::known;
@@ -21,46 +20,73 @@ use crate::storage::wal::Released;
 use actix::Addr;
 use std::time::Instant;
 
+/// Segments of the log, of 64 MB each, that stay at most in case that a member is behind, and for
+/// one that the leader knows to be. `--max-wals` may ask for more.
+const SEGMENTS_IN_CASE: usize = 5;
+const SEGMENTS_FOR_PEERS: usize = 32;
+
+/// What the log is kept for.
+#[derive(Default)]
+pub(super) struct Kept {
+    /// Index of the newest snapshot since the start; 0: none.
+    snapshot: u64,
+    /// That of the newest one that `--snapshot-count` has asked for. Those that come sooner take no
+    /// entries from members that an etcd would still have for them.
+    counted: u64,
+    /// Entries up to here are sent to nobody.
+    floor: u64,
+}
+
 impl RaftActor {
     /// Lets go of what neither a start at the snapshot nor a member that is a little behind needs.
     fn release(&mut self, index: u64) -> Vec<Released> {
-        let Parts { segments_kept, catchup_entries, .. } = &self.parts;
-        let log = &self.trimmer;
-        let mut released = Vec::new();
+        let Parts { snapshot_count, catchup_entries, shared, .. } = &self.parts;
         // Members that are 3.5 write such entries all the time, and are not to send a snapshot to
         // each that was away for a moment.
         let outdated = match release::minor().has_v2 {
             true => 0,
-            false => self.parts.shared.outdated().min(index),
+            false => shared.outdated().min(index),
         };
-        let mut floor = index.saturating_sub(*catchup_entries).max(outdated).max(1);
-        self.floor = floor;
-        if let Some(kept) = *segments_kept {
+        let is_counted = index.saturating_sub(self.kept.counted) > *snapshot_count;
+        let counted = if is_counted { index } else { self.kept.counted };
+        let floor = counted.saturating_sub(*catchup_entries).max(outdated).max(1);
+        self.kept = Kept { snapshot: index, counted, floor };
+        self.trim()
+    }
+
+    /// Lets go of segments that have become too many since the newest snapshot.
+    pub(super) fn release_surplus(&mut self, now: Instant) {
+        let is_long = self.parts.segments_kept.is_some_and(|kept| self.trimmer.segments() > kept);
+        if is_long && self.kept.snapshot > 0 && !self.node.keeps_log(now) {
+            let released = self.trim();
+            self.parts.checkpointer.released(released);
+        }
+    }
+
+    fn trim(&mut self) -> Vec<Released> {
+        let (Kept { snapshot, floor, .. }, log) = (&self.kept, &self.trimmer);
+        let mut released = Vec::new();
+        if let Some(kept) = self.parts.segments_kept {
             released = log.release(floor + 1, kept);
-            // Large entries: they must not fill the disk.
-            released.extend(log.release(index, kept.max(limits::WAL_SEGMENTS_FOR_PEERS)));
+            // Large entries: they must not fill the disk, nor slow a start.
+            let needed = self.first_lacked().map_or(*snapshot, |lacked| lacked.min(*snapshot));
+            released.extend(log.release(needed, kept.max(SEGMENTS_IN_CASE)));
+            released.extend(log.release(*snapshot, kept.max(SEGMENTS_FOR_PEERS)));
         }
-        let begins = log.first_index();
-        if begins > 1 {
-            // Nobody knows the term before the first entry that is left.
-            floor = floor.max(begins);
-        }
+        // Nobody knows the term before the first entry that is left.
+        let floor = log.first_index().max(*floor).min(*snapshot);
         if self.node.driver.compact(floor) {
             tracing::info!("compact-index" = floor, "compacted Raft logs");
         }
         released
     }
 
-    /// Lets go of a segment that has become one too many since the newest snapshot.
-    pub(super) fn release_surplus(&mut self, now: Instant) {
-        if let Some(kept) = self.parts.segments_kept
-            && self.floor > 0
-            && self.trimmer.segments() > kept
-            && !self.node.keeps_log(now)
-        {
-            let released = self.trimmer.release(self.floor + 1, kept);
-            self.parts.checkpointer.released(released);
-        }
+    /// The oldest entry that a member lacks and can have from this log. Only a leader knows.
+    fn first_lacked(&self) -> Option<u64> {
+        let (members, first) = (self.parts.shared.members(), self.trimmer.first_index());
+        let progress = |member: &Member| self.node.driver.progress(MemberId(member.id)).ok();
+        let lacked = members.iter().filter_map(progress).map(|(matched, _)| matched + 1);
+        lacked.filter(|lacked| *lacked >= first).min()
     }
 
     /// Has the log record the snapshot.

@@ -1,7 +1,7 @@
 //! Members that are so far behind that the others have released the log they need: they get a
 //! snapshot, whatever breaks on the way, and are then as if they had been there all along.
 
-use super::checkpoint::verify;
+use super::checkpoint::{names, verify};
 use super::daemon::{Member, joiner, leader, members, roles, start};
 use super::membership::{once_healthy, try_add, try_promote};
 use super::watch::{read, watch};
@@ -258,4 +258,25 @@ async fn behind_are_those_who_join_after_the_log_was_released() {
     cluster[2].ready().await;
     put_many(&cluster[2]).await;
     assert_same(&cluster[2], &cluster[0]).await;
+}
+
+#[tokio::test]
+async fn a_long_log_stays_only_while_a_member_lacks_it() {
+    let mut members = start(self::members(3, &[]), "").await;
+    let [at, behind, other] = roles(&members).await;
+    members[behind].kill();
+    for number in 0..400 {
+        let revision = put_bytes(&members[at], "large", 1_000_000).await;
+        if number % 20 == 19 {
+            members[at].compact(revision).await;
+        }
+    }
+    let segments = |member: &Member| names(member, "wal", ".wal").len();
+    members[other].until("five segments", async || segments(&members[other]) == 5).await;
+    members[at].logged("compacted Raft logs").await;
+    assert_eq!(segments(&members[at]), 7);
+    members[behind].run("").await;
+    members[at].until("five segments", async || segments(&members[at]) == 5).await;
+    assert_same(&members[behind], &members[at]).await;
+    assert!(!members[behind].log().contains(APPLIED), "it has got entries");
 }
