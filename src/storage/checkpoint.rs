@@ -9,6 +9,7 @@
 //! that is no longer needed is given back.
 
 mod grow;
+mod retired;
 
 use super::bbolt::{Db, FIRST_PAGE, Meta, PAGE_BYTES, Pins, Plan, WriteError};
 use super::datadir::flock;
@@ -20,6 +21,7 @@ use crate::base::failpoint;
 use crate::mvcc::backend::BackendError;
 use bytes::Bytes;
 use grow::{Growing, Grown, NotGrown};
+use retired::{Retired, Visits};
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -29,6 +31,8 @@ use std::sync::Arc;
 /// Bytes that are written before they are synced: a sync of the log that comes meanwhile waits for
 /// no more than these.
 const CHUNK_BYTES: usize = 1024 * 1024;
+/// The same for a whole file, which takes so long that all callers would notice.
+const REPLACEMENT_CHUNK_BYTES: usize = 128 * 1024;
 /// etcd removes files whose names begin so when it starts.
 const TEMPORARY: &str = "db.tmp.rusd";
 /// Mode of the file (etcd v3.5.17 `backend.go` newBackend).
@@ -85,6 +89,7 @@ struct Current {
     /// The raft index that it has reached.
     index: u64,
     pins: Pins,
+    visits: Option<Visits>,
     /// Nobody knows which meta page the disk has: both trees must stay.
     in_doubt: bool,
     /// What growing goes on from, if it has begun.
@@ -96,7 +101,7 @@ struct Current {
 impl Current {
     fn new(file: Arc<File>, meta: Meta, index: u64) -> Current {
         let (pins, in_doubt, growing, unfit) = (Pins::default(), false, None, false);
-        Current { file, meta, index, pins, in_doubt, growing, unfit }
+        Current { visits: Visits::of(&file), file, meta, index, pins, in_doubt, growing, unfit }
     }
 }
 
@@ -105,6 +110,8 @@ impl Current {
 pub struct Checkpoint {
     dir: PathBuf,
     current: Option<Current>,
+    /// One for each replacement whose file before is still read, or not yet freed.
+    retired: Vec<Retired>,
 }
 
 /// A state that is on the disk and that no meta page names yet.
@@ -136,7 +143,7 @@ impl Prepared {
 impl Checkpoint {
     /// Of the directory `dir`, which has no database file.
     pub fn none(dir: &Path) -> Checkpoint {
-        Checkpoint { dir: dir.to_owned(), current: None }
+        Checkpoint { dir: dir.to_owned(), current: None, retired: Vec::new() }
     }
 
     /// Of the directory `dir`, whose database file is `file`, locked, and perhaps the last level of
@@ -147,7 +154,7 @@ impl Checkpoint {
         let pins = engine.last_level().map(|last_level| last_level.pins().clone());
         let current = Current::new(Arc::new(file), meta, index);
         let current = Current { pins: pins.unwrap_or_default(), ..current };
-        Ok(Checkpoint { dir: dir.to_owned(), current: Some(current) })
+        Ok(Checkpoint { current: Some(current), ..Checkpoint::none(dir) })
     }
 
     /// The raft index that the file has reached; `None` without one.
@@ -224,6 +231,11 @@ impl Checkpoint {
         Ok(())
     }
 
+    /// Gives back the room of files that were replaced, as far as nobody reads them.
+    pub fn free_replaced(&mut self, pace: Pace<'_>) {
+        self.retired.retain_mut(|retired| !retired.wear_down(pace));
+    }
+
     fn rename(&mut self, file: File, plan: Plan, index: u64, engine: &Engine) -> Result<()> {
         let path = self.path();
         let io = |source| CheckpointError::Io { path: path.clone(), source };
@@ -240,10 +252,12 @@ impl Checkpoint {
         let meta = Meta { page_bytes: PAGE_BYTES as u32, root, freelist: None, pages, txid };
         // The lock of the file before ends here, or with the last who reads it: whoever waited for
         // it has a file without a name.
-        self.current = Some(Current::new(Arc::new(file), meta, index));
+        let before = self.current.replace(Current::new(Arc::new(file), meta, index));
         let dir = File::open(&self.dir).and_then(|dir| dir.sync_all());
         if let (Err(_), Some(current)) = (&dir, &mut self.current) {
             (current.in_doubt, current.index) = (true, 0);
+        } else if let Some(Current { file, pins, visits, .. }) = before {
+            self.retired.extend(Retired::of(file, pins, visits));
         }
         dir.map_err(|source| CheckpointError::Io { path: self.dir.clone(), source })
     }
@@ -274,7 +288,7 @@ fn write(file: &File, view: View, pace: Pace<'_>) -> Result<Plan> {
         stopped = !pace();
         if stopped { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
     };
-    let written = image::write(view, CHUNK_BYTES, &mut sink);
+    let written = image::write(view, REPLACEMENT_CHUNK_BYTES, &mut sink);
     if stopped { Err(CheckpointError::Stopped) } else { Ok(written?) }
 }
 

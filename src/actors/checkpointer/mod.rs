@@ -318,10 +318,9 @@ impl Worker {
             self.budget.earn(now, log_bytes, cost);
             let (desk, mut rest) = (self.handle.0.clone(), self.pace());
             // Who has sent mail meanwhile waits for no rests.
-            self.index.look(now, log_bytes, || match desk.mail.lock().is_empty() {
-                true => rest(),
-                false => !desk.is_over(),
-            });
+            let mut pace = || if desk.mail.lock().is_empty() { rest() } else { !desk.is_over() };
+            self.index.look(now, log_bytes, &mut pace);
+            self.parts.checkpoint.free_replaced(&mut pace);
             let engine = self.parts.engine.now();
             let is_awaited = !self.shrink.is_empty() || !engine.may_remove();
             if !self.rest.is_over(now, log_bytes, is_awaited) {
@@ -395,6 +394,8 @@ impl Worker {
         let affordable = self.budget.affords(cost);
         if !self.shrink.is_empty() {
             let written = self.write(way, true);
+            let mut pace = self.pace();
+            self.parts.checkpoint.free_replaced(&mut pace);
             let told = written.as_ref().map_or_else(|error| Err(error.to_string()), |()| Ok(()));
             for shrinking in self.shrink.drain(..) {
                 // Its caller may have gone.
@@ -412,14 +413,15 @@ impl Worker {
         Ok(())
     }
 
-    /// What is asked after each part that was written and synced: it rests, and says whether to go
-    /// on.
+    /// What is asked after each part that was written and synced: it rests, unless nobody writes,
+    /// and says whether to go on.
     fn pace(&self) -> impl FnMut() -> bool + use<> {
         let (desk, clock) = (self.handle.0.clone(), self.parts.clock.clone());
         let shared = self.parts.shared.clone();
         let (log_bytes, mut part_begun) = (shared.log_bytes(), clock.now());
         move || {
-            if shared.log_bytes().saturating_sub(log_bytes) < PART_RESTS_LOG_BYTES_MAX {
+            let logged = shared.log_bytes().saturating_sub(log_bytes);
+            if (1..PART_RESTS_LOG_BYTES_MAX).contains(&logged) {
                 let took = clock.now().duration_since(part_begun);
                 std::thread::sleep((took * PART_REST_FACTOR).min(PART_REST_MAX));
             }

@@ -22,7 +22,7 @@ impl Pins {
     }
 
     /// The oldest state that is read.
-    pub(super) fn oldest(&self) -> Option<u64> {
+    pub fn oldest(&self) -> Option<u64> {
         let mut states = self.0.lock();
         states.retain(|(_, pin)| pin.strong_count() > 0);
         states.iter().map(|(txid, _)| *txid).min()
