@@ -15,6 +15,7 @@ pub mod gojson;
 pub mod govalue;
 pub mod ids;
 pub mod level;
+pub mod light;
 pub mod limits;
 #[cfg(test)]
 pub(crate) mod random;

@@ -4,13 +4,12 @@
 
 use crate::base::clock::{Clock as _, SystemClock};
 use crate::base::fair::{FairQueue, Party};
+use crate::base::light::LIGHT_CALLS;
 use crate::base::threads::{self, Pool};
 use parking_lot::Mutex;
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 
 /// Folders of a key that make its prefix: `/registry/pods/`, `/service/postgres/`.
@@ -18,13 +17,8 @@ const PREFIX_FOLDERS: usize = 2;
 /// Bytes of a key in which they are looked for.
 const PREFIX_BYTES_MAX: usize = 128;
 
-/// A party that has so many jobs waiting floods. Beside light calls it rests so long after each: on
-/// processors that are all busy a put waits for the kernel at each of its threads. The time of the
-/// job is no measure for it, since a piece takes far longer to send than to read.
+/// A party that has so many jobs waiting floods, and rests after each beside light calls.
 const FLOOD_JOBS: usize = 16;
-const FLOOD_REST: Duration = Duration::from_micros(400);
-/// For so long after a light call more are expected.
-const LIGHT_CALLS_FOR: Duration = Duration::from_secs(1);
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -33,34 +27,6 @@ static QUEUE: LazyLock<Mutex<FairQueue<Job>>> =
     LazyLock::new(|| Mutex::new(FairQueue::new(threads::count().div_ceil(2))));
 static READERS: LazyLock<Pool> =
     LazyLock::new(|| Pool::new("list-reader", QUEUE.lock().running_max()));
-
-pub(super) static LIGHT_CALLS: LightCalls = LightCalls::new();
-
-/// Writes and small reads. They only raise a flag; who floods looks at the clock.
-pub(super) struct LightCalls {
-    came: AtomicBool,
-    seen_at: Mutex<Option<Instant>>,
-}
-
-impl LightCalls {
-    const fn new() -> LightCalls {
-        LightCalls { came: AtomicBool::new(false), seen_at: Mutex::new(None) }
-    }
-
-    pub(super) fn note(&self) {
-        if !self.came.load(Relaxed) {
-            self.came.store(true, Relaxed);
-        }
-    }
-
-    fn are_recent(&self, now: Instant) -> bool {
-        let mut seen_at = self.seen_at.lock();
-        if self.came.swap(false, Relaxed) {
-            *seen_at = Some(now);
-        }
-        seen_at.is_some_and(|at| now < at + LIGHT_CALLS_FOR)
-    }
-}
 
 /// What a range or a write that begins at this key has its share with.
 pub(super) fn prefix(key: &[u8]) -> &[u8] {
@@ -99,10 +65,9 @@ fn work_off(mut next: Option<(Party, Job)>) {
         std::thread::yield_now();
         let begun = SystemClock.now();
         let _ = catch_unwind(AssertUnwindSafe(job));
-        let ended = SystemClock.now();
-        let took = ended.duration_since(begun);
-        if QUEUE.lock().waiting(&party) >= FLOOD_JOBS && LIGHT_CALLS.are_recent(ended) {
-            std::thread::sleep(FLOOD_REST);
+        let took = SystemClock.now().duration_since(begun);
+        if QUEUE.lock().waiting(&party) >= FLOOD_JOBS {
+            LIGHT_CALLS.leave_room();
         }
         let mut queue = QUEUE.lock();
         queue.end(&party, took);
@@ -152,15 +117,6 @@ mod tests {
         ] {
             assert_eq!(prefix(key.as_bytes()), want.as_bytes());
         }
-    }
-
-    #[test]
-    fn a_flood_that_disturbs_nobody_does_not_rest() {
-        let (calls, now) = (LightCalls::new(), SystemClock.now());
-        assert!(!calls.are_recent(now));
-        calls.note();
-        let later = [0, 1, 2].map(|halves| calls.are_recent(now + LIGHT_CALLS_FOR / 2 * halves));
-        assert_eq!(later, [true, true, false]);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use super::{heavy, status};
 use crate::base::clock::{Clock as _, SystemClock};
 use crate::base::error::Result;
 use crate::base::fair::Party;
+use crate::base::light::LIGHT_CALLS;
 use crate::base::release;
 use crate::mvcc::Reader;
 use crate::obs::metrics::metrics;
@@ -71,7 +72,7 @@ impl Edge {
         read: impl Fn(&Reader) -> Result<T> + Send + Sync + 'static,
     ) -> std::result::Result<(T, Share), Status> {
         let Some(party) = party else {
-            heavy::LIGHT_CALLS.note();
+            LIGHT_CALLS.note();
             let answer = read(&self.reads.reader).map_err(Status::from)?;
             return Ok((answer, Share::default()));
         };

@@ -5,6 +5,7 @@
 use super::edge::Edge;
 use super::heavy;
 use crate::base::clock::{Clock as _, SystemClock};
+use crate::base::light::LIGHT_CALLS;
 use crate::pb::etcdserverpb as rpc;
 use foldhash::fast::RandomState;
 use rpc::request_op::Request as Op;
@@ -80,7 +81,7 @@ impl WriteShares {
 impl Edge {
     /// Waits until a call may write so many bytes, beginning with this key.
     pub(super) async fn turn<T>(&self, call: &Request<T>, key: &[u8], bytes: u64) -> Turn<'_> {
-        heavy::LIGHT_CALLS.note();
+        LIGHT_CALLS.note();
         let caller = self.caller_name(call);
         let caller = caller.as_deref().unwrap_or_default();
         self.write_shares.turn(caller, heavy::prefix(key), bytes, SystemClock.now()).await

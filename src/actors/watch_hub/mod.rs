@@ -16,6 +16,7 @@ use crate::actors::messages::ToStore;
 use crate::actors::rt::{self, Handles, Life, Restartable, Supervised};
 use crate::base::failpoint;
 use crate::base::level::Backlog;
+use crate::base::light::LIGHT_CALLS;
 use crate::base::threads;
 use crate::mvcc::Reader;
 use crate::mvcc::backend::BackendError;
@@ -257,6 +258,9 @@ fn read(pass: Pass, reader: Reader, hub: WatchHubAddr) {
             Ok(Err(BackendError(reason))) => Err(reason),
             Err(panic) => Err(rt::panic_text(panic.as_ref())),
         };
+        if outcome.as_ref().is_ok_and(|outcome| outcome.is_piece) {
+            LIGHT_CALLS.leave_room();
+        }
         hub.do_send(PassRead(outcome));
     }));
 }

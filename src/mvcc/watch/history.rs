@@ -11,6 +11,11 @@ use bytes::Bytes;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+/// A pass ends with the revision in which it has found so many bytes, in so many events: other
+/// calls wait while a response is encoded. A few large events come together, as they do from etcd.
+const PIECE_BYTES: usize = 128 * 1024;
+const PIECE_EVENTS_MIN: usize = 128;
+
 #[derive(Debug)]
 pub struct Pass {
     pub(super) number: u64,
@@ -32,6 +37,8 @@ pub struct Outcome {
     /// Newest compacted revision after reading: rows below may have been missing.
     pub(super) compacted: i64,
     pub(super) batches: Vec<Vec<Arc<Event>>>,
+    /// It has found much, and more is left.
+    pub is_piece: bool,
 }
 
 impl Outcome {
@@ -50,7 +57,7 @@ impl Pass {
         }
         let mut batches = vec![Vec::new(); self.members.len()];
         let (mut through, mut bytes, mut reading) = (self.to, 0, self.from);
-        let mut failed = None;
+        let (mut events, mut failed) = (0, None);
         let low = revision_key(Revision { main: self.from.max(0), sub: 0 });
         let high = revision_key(Revision { main: self.to + 1, sub: 0 });
         let shared = arc_swap::Guard::into_inner(reader.shared());
@@ -64,7 +71,8 @@ impl Pass {
                     return ControlFlow::Break(());
                 }
             };
-            if revision != reading && bytes >= self.bytes_max {
+            let is_enough = bytes >= PIECE_BYTES && events >= PIECE_EVENTS_MIN;
+            if revision != reading && (is_enough || bytes >= self.bytes_max) {
                 through = revision - 1;
                 return ControlFlow::Break(());
             }
@@ -81,6 +89,7 @@ impl Pass {
                     batches[at as usize].push(Arc::clone(event));
                 }
             });
+            events += usize::from(event.is_some());
             bytes += event.map_or(0, |event| event.encoded().len());
             ControlFlow::Continue(())
         })?;
@@ -88,6 +97,7 @@ impl Pass {
             return Err(damage);
         }
         let compacted = shared.compact_revision();
-        Ok(Outcome { number: self.number, through, compacted, batches })
+        let is_piece = through < self.to && bytes >= PIECE_BYTES;
+        Ok(Outcome { number: self.number, through, compacted, batches, is_piece })
     }
 }

@@ -487,3 +487,20 @@ fn after_a_panic_a_watcher_is_not_behind_what_did_not_concern_it() {
     assert_eq!(world.clients[&(0, 1)].seen.len(), 1);
     world.check();
 }
+
+#[test]
+fn much_history_comes_in_pieces_and_a_few_large_events_together() {
+    for (events, bytes, expected) in [(300, 1024, (128, true)), (4, 500_000, (4, false))] {
+        let mut world = World::new(1);
+        for _ in 0..events {
+            world.store.put(&key(0), &vec![0; bytes], 0);
+            let (ops, _) = world.store.commit();
+            world.submit(ops);
+        }
+        let members = vec![(Arc::new(Spec::new(&key(0), &Bytes::new(), false, false).unwrap()), 2)];
+        let pass = Pass { number: 1, from: 2, to: events + 1, bytes_max: usize::MAX, members };
+        let found = pass.read(&world.reader).unwrap();
+        assert_eq!((found.batches[0].len(), found.is_piece), expected);
+        assert_eq!(found.through, 1 + expected.0 as i64);
+    }
+}
