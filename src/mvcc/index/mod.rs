@@ -255,24 +255,19 @@ impl Index {
     /// those of blocks that have changed often since.
     fn count(&self, (from, to): Span<'_>, at: i64, look: impl Fn(Span<'_>) -> usize) -> usize {
         let blocks = self.blocks.load();
-        let mut live = 0;
-        for (index, block) in blocks.iter().enumerate().skip(blocks.position(from)) {
-            if to.is_some_and(|to| block.from >= to) {
-                break;
-            }
-            let next = blocks.get(index + 1).map(|next| &next.from[..]);
-            let is_whole =
-                from <= &block.from[..] && to.is_none_or(|to| next.is_some_and(|next| next <= to));
-            let known = is_whole.then(|| block.turns.at(at)).flatten();
-            live += known.unwrap_or_else(|| {
-                let end = match (next, to) {
-                    (Some(next), Some(to)) => Some(next.min(to)),
-                    (next, to) => next.or(to),
-                };
-                look((from.max(&block.from), end))
-            });
-        }
-        live
+        let first = blocks.position(from);
+        let last = to.map_or(blocks.len() - 1, |to| blocks.position(to));
+        let of_block = |index: usize| {
+            let block = &blocks[index];
+            // Those in between are whole, and their keys lie anywhere in memory.
+            let is_whole = (index > first || block.from >= from) && (index < last || to.is_none());
+            is_whole.then(|| block.turns.at(at)).flatten().unwrap_or_else(|| {
+                let end = if index < last { Some(&blocks[index + 1].from[..]) } else { to };
+                let from = from.max(&block.from);
+                if end == Some(from) { 0 } else { look((from, end)) }
+            })
+        };
+        (first..=last).map(of_block).sum()
     }
 
     /// Whether any key exists at a revision, or was deleted exactly there if `or_deleted`.

@@ -14,7 +14,7 @@ pub(super) struct Branches(RwLock<Known>);
 
 #[derive(Debug, Default)]
 struct Known {
-    pages: HashMap<u64, RowsPage>,
+    pages: HashMap<u64, RowsPage, foldhash::fast::RandomState>,
     bytes: usize,
 }
 
