@@ -1,8 +1,8 @@
 //! Maintenance.Snapshot: an image of the store in messages of 32 KiB, and its SHA-256 behind it.
 //!
-//! The image is made on a blocking thread, a few messages at a time and only when the client has
-//! taken those before: a slow client costs their memory and no thread. When it goes away the image
-//! goes with its stream.
+//! The image is made on a blocking thread, a few messages at a time, while the client takes those
+//! before: a slow client costs their memory and no thread. When it goes away the image goes with
+//! its stream.
 
 use super::status;
 use crate::base::clock::{Clock, SystemClock};
@@ -11,7 +11,8 @@ use crate::obs::metrics::metrics;
 use crate::pb::etcdserverpb::SnapshotResponse;
 use crate::storage::image::Image;
 use bytes::Bytes;
-use futures_util::{Stream, stream};
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, Stream, stream};
 use ring::digest::{Context, SHA256};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -44,18 +45,18 @@ where
                 Step::Begin(open) => {
                     let begun = SystemClock.now();
                     let image = blocking(open).await?;
-                    Step::Send(Box::new(Sending::new(image, version.clone(), begun)))
+                    Step::of(Box::new(Sending::new(image, version.clone(), begun)))
                 }
-                Step::Send(mut sending) => {
-                    if let Some(message) = sending.ready.pop_front() {
-                        return Ok(Some((message, (Step::Send(sending), version))));
+                Step::Send(mut ready, next) => {
+                    if let Some(message) = ready.pop_front() {
+                        return Ok(Some((message, (Step::Send(ready, next), version))));
                     }
-                    if sending.done {
+                    let sending = next.await?;
+                    if sending.done && sending.ready.is_empty() {
                         sending.log_end();
                         return Ok(None);
                     }
-                    let sending = blocking(move || sending.fill().map(|()| sending)).await?;
-                    Step::Send(sending.watched())
+                    Step::of(sending.watched())
                 }
             };
         }
@@ -66,16 +67,26 @@ type Open = Box<dyn FnOnce() -> Result<Box<dyn Image>, String> + Send>;
 
 enum Step {
     Begin(Open),
-    Send(Box<Sending>),
+    /// Messages, and the work on the next ones.
+    Send(VecDeque<SnapshotResponse>, BoxFuture<'static, Result<Box<Sending>, Status>>),
 }
 
-async fn blocking<T: Send + 'static>(
+impl Step {
+    fn of(mut sending: Box<Sending>) -> Step {
+        let ready = std::mem::take(&mut sending.ready);
+        Step::Send(ready, blocking(move || sending.fill().map(|()| sending)).boxed())
+    }
+}
+
+/// The work begins at once.
+fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
-) -> Result<T, Status> {
-    let done = threads::blocking(work).await;
-    done.map_err(|error| error.to_string()).and_then(|result| result).map_err(|error| {
-        tracing::error!(error, "failed to make a database snapshot");
-        status::snapshot_failed()
+) -> impl Future<Output = Result<T, Status>> {
+    threads::blocking(work).map(|done| {
+        done.map_err(|error| error.to_string()).flatten().map_err(|error| {
+            tracing::error!(error, "failed to make a database snapshot");
+            status::snapshot_failed()
+        })
     })
 }
 
@@ -128,7 +139,7 @@ impl Sending {
             self.left = self.left.saturating_sub(blob.len() as u64);
             self.push(blob);
         }
-        if self.left == 0 {
+        if self.left == 0 && !self.done {
             let sha = Bytes::copy_from_slice(self.sha.clone().finish().as_ref());
             let bytes = sha.len();
             tracing::info!(
@@ -273,7 +284,12 @@ mod tests {
         assert_eq!(sent.next().await.unwrap().unwrap().blob.len(), MESSAGE_BYTES);
         assert_eq!(Arc::strong_count(&held), 2);
         drop(sent);
-        assert_eq!(Arc::strong_count(&held), 1);
+        // The next messages may be in the making.
+        let begun = SystemClock.now();
+        while Arc::strong_count(&held) > 1 {
+            assert!(begun.elapsed() < Duration::from_secs(60));
+            std::thread::yield_now();
+        }
     }
 
     #[tokio::test]
