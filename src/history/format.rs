@@ -24,6 +24,11 @@ pub const BLOCK_BYTES: usize = 4 << 20;
 pub const KEY_BUCKET: &[u8] = b"key";
 const SUM_BYTES: usize = 8;
 const HEAD_BYTES: usize = 16;
+/// After so many bytes of a file its writer lets others have the processor, which may be that of a
+/// member: the kernel would leave it to the writer for milliseconds.
+pub const STEP_BYTES: usize = 64 * 1024;
+/// One in so many steps of a section tells whether it is worth packing.
+const STEPS_PER_SAMPLE: usize = 8;
 
 /// What is wrong with a file, to stand behind its name.
 type Damage = &'static str;
@@ -96,6 +101,8 @@ pub struct Index {
     pub leases: BTreeMap<i64, i64>,
 }
 
+const ROWS_TAG: u32 = 1;
+
 #[derive(Clone, PartialEq, Message)]
 struct Rows {
     #[prost(bytes = "bytes", repeated, tag = "1")]
@@ -166,7 +173,17 @@ impl Block {
     pub fn encode(self, name: &str) -> Bytes {
         let mut file = Vec::new();
         put_section(&mut file, name, &self.index);
-        put_section(&mut file, name, &Rows { rows: self.rows });
+        let rows = Rows { rows: self.rows };
+        let start = open_section(&mut file, rows.encoded_len());
+        let mut stepped = start;
+        for row in rows.rows {
+            prost::encoding::bytes::encode(ROWS_TAG, &row, &mut file);
+            if file.len() - stepped >= STEP_BYTES {
+                stepped = file.len();
+                std::thread::yield_now();
+            }
+        }
+        close_section(&mut file, start, name);
         file.into()
     }
 
@@ -182,16 +199,37 @@ impl Block {
 
 /// Appends a section to the file of this name.
 pub fn put_section(file: &mut Vec<u8>, name: &str, message: &impl Message) {
-    let plain = message.encode_to_vec();
-    assert!(plain.len() <= SECTION_BYTES_MAX, "a section of {} bytes", plain.len());
-    let packed = lz4_flex::block::compress(&plain);
-    // A small gain is not worth what every reader pays for it.
-    let stored = if packed.len() < plain.len() / 8 * 7 { &packed } else { &plain };
-    let start = file.len();
-    file.extend([0; SUM_BYTES]);
-    file.extend((stored.len() as u32).to_le_bytes());
-    file.extend((plain.len() as u32).to_le_bytes());
-    file.extend_from_slice(stored);
+    let start = open_section(file, message.encoded_len());
+    message.encode_raw(file);
+    close_section(file, start, name);
+}
+
+/// Leaves room for the head of a section of so many bytes; where that begins.
+fn open_section(file: &mut Vec<u8>, bytes: usize) -> usize {
+    assert!(bytes <= SECTION_BYTES_MAX, "a section of {bytes} bytes");
+    file.reserve(HEAD_BYTES + bytes);
+    file.extend([0; HEAD_BYTES]);
+    file.len() - HEAD_BYTES
+}
+
+/// A small gain is not worth what every reader pays for it.
+fn packed(plain: &[u8]) -> Option<Vec<u8>> {
+    Some(lz4_flex::block::compress(plain)).filter(|packed| packed.len() < plain.len() / 8 * 7)
+}
+
+fn close_section(file: &mut Vec<u8>, start: usize, name: &str) {
+    let body = start + HEAD_BYTES;
+    let (plain, plain_bytes) = (&file[body..], file.len() - body);
+    // Encrypted values are not gone through in vain.
+    let mut samples = plain.chunks(STEP_BYTES).step_by(STEPS_PER_SAMPLE);
+    if samples.any(|sample| packed(sample).is_some())
+        && let Some(packed) = packed(plain)
+    {
+        file.truncate(body);
+        file.extend(packed);
+    }
+    let lengths = [file.len() - body, plain_bytes].map(|bytes| (bytes as u32).to_le_bytes());
+    file[start + SUM_BYTES..body].copy_from_slice(lengths.as_flattened());
     let (head, summed) = file[start..].split_at_mut(SUM_BYTES);
     head.copy_from_slice(&sum(name, summed));
 }

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -34,8 +35,8 @@ func put(key int) *pb.PutRequest {
 }
 
 // steady puts at the promised rate, notes when each revision was acknowledged, and gives the p99 in milliseconds.
-func steady(n *harness.Node, seconds int, acknowledged *sync.Map) float64 {
-	took, start := make([]float64, seconds*putsPerSecond), time.Now()
+func steady(n *harness.Node, seconds float64, acknowledged *sync.Map) float64 {
+	took, start := make([]float64, int(seconds*putsPerSecond)), time.Now()
 	harness.Parallel(200, len(took), func(i int) {
 		request := put(i)
 		time.Sleep(time.Until(start.Add(time.Duration(i) * time.Second / putsPerSecond)))
@@ -49,9 +50,11 @@ func steady(n *harness.Node, seconds int, acknowledged *sync.Map) float64 {
 }
 
 // latency measures puts with and without a recorder in turns. Its folder is in memory, for want of a second disk: on the
-// member's own, each sync of a piece holds up the log's. Two rounds without one, compared alike, tell the noise.
+// member's own, each sync of a piece holds up the log's. Each turn with one is compared with the turns
+// before and after it, since the machine's own speed drifts.
 func (j *judge) latency(server string) {
-	const rounds, seconds = 24, 2
+	// A turn has one piece. What comes before it is not counted: a recorder that starts has to catch up.
+	const seconds, leadIn = 1, 0.4
 	members := harness.Started(harness.Opts{Bins: []string{server}})
 	defer harness.Discard(members)
 	n, t := members[0], InFolder(j.Rusd)
@@ -59,21 +62,28 @@ func (j *judge) latency(server string) {
 	defer os.RemoveAll(t.place)
 	recorder := t.Record(members)
 	defer recorder.Kill()
-	var with, without, again, cpu []float64
-	for range rounds {
+	turn := func() float64 {
+		steady(n, leadIn, new(sync.Map))
+		return steady(n, seconds, new(sync.Map))
+	}
+	var with, without, cpu, ratios []float64
+	for round := range j.turns + 1 {
 		t.Reach(1, n)
 		before := recorder.CPU()
-		with = append(with, steady(n, seconds, new(sync.Map)))
-		cpu = append(cpu, (recorder.CPU()-before)/seconds)
+		with = append(with, turn())
+		cpu = append(cpu, (recorder.CPU()-before)/(seconds+leadIn))
 		recorder.Term()
-		without = append(without, steady(n, seconds, new(sync.Map)))
-		again = append(again, steady(n, seconds, new(sync.Map)))
+		without = append(without, turn())
+		if round > 0 {
+			ratios = append(ratios, with[round]/without[round-1], with[round]/without[round])
+		}
 		step.Must(recorder.Start())
 	}
-	usual := harness.Median(slices.Concat(without, again))
-	slowdown := harness.Median(with) / usual
-	fmt.Printf("     p99 %.2f ms with a recorder, %.2f without: %.2f times (without against without: %.2f); it takes %.1f%% of a core\n",
-		harness.Median(with), usual, slowdown, harness.Median(again)/harness.Median(without), 100*harness.Median(cpu))
+	slices.Sort(ratios)
+	// The ranks between which a median lies 19 times of 20, if only the turns are independent.
+	slowdown, off := harness.Median(ratios), min(int(2*math.Sqrt(float64(j.turns))), j.turns-1)
+	fmt.Printf("     p99 %.2f ms with a recorder, %.2f without: %.3f times (between %.2f and %.2f); it takes %.1f%% of a core\n",
+		harness.Median(with), harness.Median(without), slowdown, ratios[j.turns-off], ratios[j.turns+off], 100*harness.Median(cpu))
 	if slowdown > slowdownMax {
 		step.Failf("promised are %v times", slowdownMax)
 	}

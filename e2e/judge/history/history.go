@@ -27,6 +27,7 @@ type judge struct {
 	random  *rand.Rand
 	faults  int
 	moments int
+	turns   int
 }
 
 func run(f *harness.Flags) {
@@ -35,6 +36,7 @@ func run(f *harness.Flags) {
 	f.IntVar(&j.moments, "moments", 200, "revisions that are saved and restored in each case")
 	seed := f.Int64("seed", 1, "of the faults and the revisions")
 	costs := f.Bool("costs", false, "measure instead, on an idle machine with 20 GB of free disk")
+	f.IntVar(&j.turns, "turns", 60, "with and without a recorder, for the cost in latency")
 	other := f.String("other", "", "a further etcd to record, such as a 3.4")
 	cases := f.Cases()
 	f.Parse()

@@ -2,6 +2,7 @@
 
 use super::{Habits, Target};
 use crate::base::clock::{Clock, SystemClock};
+use crate::history::format::STEP_BYTES;
 use bytes::Bytes;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
@@ -29,7 +30,8 @@ impl Target for Folder {
         make_folder(parent(&path))?;
         let draft = unfinished.join(unique_name());
         let mut file = create_private(&draft)?;
-        let written = file.write_all(&bytes).and_then(|()| file.sync_data());
+        let step = |step| file.write_all(step).map(|()| std::thread::yield_now());
+        let written = bytes.chunks(STEP_BYTES).try_for_each(step).and_then(|()| file.sync_data());
         let named = written.and_then(|()| name_if_absent(&draft, &path));
         // What stays is swept.
         let _ = fs::remove_file(&draft);
