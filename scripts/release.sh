@@ -16,7 +16,7 @@ need curl curl
 all_there
 host=$(rustc -vV | sed -n 's/^host: //p')
 profdata=$(llvm_profdata) ||
-  missing+=("llvm-profdata: rustup component add llvm-tools; Debian and Ubuntu: apt-get install llvm-19")
+  missing+=("llvm-profdata: rustup component add llvm-tools; Debian and Ubuntu: apt-get install llvm-$(llvm_version)")
 all_there
 
 target=${CARGO_TARGET_DIR:-$root/target}/optimised
@@ -98,6 +98,19 @@ done
 load --conns=4 --clients=4 range $'\x90' $'\x91' --total=500
 load --conns=100 --clients=1000 lease-keepalive --total=100000
 load watch --streams=100 --watch-per-stream=100 --watched-key-total=1 --put-rate=1000 --put-total=300
+end
+# What has never run is compiled to be small and slow: a start, reads of the file, a snapshot, old events.
+serve 1
+load range $'\x90' $'\xa0' --total=100
+curl -s -m 3 -o /dev/null "http://${endpoints[0]}/v3/watch" \
+  -d '{"create_request":{"key":"AA==","range_end":"AA==","start_revision":1}}' || true
+"$built" history record --endpoints "${endpoints[0]}" --to "$work/history" 2>/dev/null &
+pids+=($!)
+load --conns=40 --clients=40 put "${writes[@]}" --total=20000 --rate=2000
+end
+"$built" history save --from "$work/history" --at latest "$work/saved" &>/dev/null || log "nothing was saved to learn from"
+rm -r "$work"/1.0/member/fjall
+serve 1
 end
 serve 3
 load --conns=300 --clients=1000 put "${writes[@]}" --total=50000
