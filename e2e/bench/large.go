@@ -1,11 +1,12 @@
 package main
 
 import (
+	"fmt"
 	"io"
 	"io/fs"
-	"net"
 	"os"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -25,6 +26,26 @@ func restart(c *cluster, r row) sample {
 		step.Must(c.nodes[0].Serve(patience))
 	})
 	s.RSS, s.Disk = c.peak(), mibIn(c.nodes[0].Dir)
+	return s
+}
+
+// fillDisk has a store grow to three quarters of the room that is free, and starts it anew on the way.
+func fillDisk(c *cluster, r row) (s sample) {
+	var disk syscall.Statfs_t
+	step.Must(syscall.Statfs(c.nodes[0].Dir, &disk))
+	// A key takes a page.
+	const valueBytes, pageBytes = 3900, 4096
+	all, keys := min(int(disk.Bavail)*int(disk.Bsize)/4*3/pageBytes, r.total), 0
+	for _, share := range []int{8, 4, 2, 1} {
+		c.load(all/share-keys, func(i int) string { return podName(keys + i) }, valueBytes)
+		keys, s.RSS = all/share, c.peak()
+		line := restart(c, row{})
+		line.Row = fmt.Sprintf("– SIGKILL to first read, with 1/%d of the keys", share)
+		s.more, s.Disk = append(s.more, line), line.Disk
+		q := &pb.RangeRequest{Key: []byte(podsPrefix), RangeEnd: []byte{0}, Limit: pageKeys}
+		step.Must(isRange(ask[*pb.RangeResponse](c.nodes[0].Conn(), q), podName, 0, keys, pageKeys))
+	}
+	s.more = append(s.more, c.puts(500, "after that", func() { time.Sleep(5 * time.Second) }))
 	return s
 }
 
@@ -50,13 +71,15 @@ func snapshots(c *cluster, r row) sample {
 	defer os.Remove(file)
 	c.forgetPeak()
 	before := sample{Row: "– memory before it", RSS: c.peak()}
+	own := ownCPU()
 	s := once(func() { step.Get(n.SaveSnapshot(file)) })
+	client := sample{Row: theClient, CPU: (ownCPU() - own) * 1000}
 	s.RSS = c.peak()
 	harness.Discard(c.nodes)
 	c.nodes = harness.Restored(filepath.Join(c.tools, "etcdutl"), file, c.path)
 	first := once(func() { step.Must(harness.StartAll(c.nodes, patience)) })
 	first.Row, first.RSS = "– start on the restored directory to first read", c.peak()
-	s.more = []sample{before, copied(file), first}
+	s.more = []sample{before, client, copied(file), first}
 	return s
 }
 
@@ -121,24 +144,15 @@ func join(c *cluster, r row) (s sample) {
 		})
 	})
 	s.RSS = float64(n.PeakRSS()) / mib
-	s.more = []sample{copied(filepath.Join(leader.Dir, "member", "snap", "db")), before, beside}
-	return s
-}
-
-// copied is what disk and network alone take to move a file.
-func copied(file string) sample {
-	from, to := step.Get(os.Open(file)), step.Get(os.CreateTemp(harness.TempDir(), "copy"))
-	listener := step.Get(net.Listen("tcp", "127.0.0.1:0"))
-	defer func() { from.Close(); to.Close(); listener.Close(); os.Remove(to.Name()) }()
-	s := once(func() {
-		out := step.Get(net.Dial("tcp", listener.Addr().String()))
-		go func() { io.Copy(out, from); out.Close() }()
-		in := step.Get(listener.Accept())
-		defer in.Close()
-		step.Get(io.Copy(to, in))
-		step.Must(to.Sync())
-	})
-	s.Row = plainCopy
+	from := step.Get(leader.Status()).Leader
+	seconds, known := n.Metric(fmt.Sprintf(`etcd_network_snapshot_receive_total_duration_seconds_sum{From="%x"}`, from))
+	var plain sample
+	besideCopy := c.puts(pace, "beside that copy", func() { plain = copied(c.database()) })
+	s.more = []sample{before, beside, plain, besideCopy}
+	// A small store comes by the log.
+	if known {
+		s.more = append(s.more, sample{Row: "– the store's way alone, with its check", Took: []float64{seconds * 1000}})
+	}
 	return s
 }
 

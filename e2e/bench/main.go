@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -27,7 +28,7 @@ const (
 type options struct {
 	root, binary, against, beside, out, only string
 	rounds, keys, kills                      int
-	quick, list                              bool
+	quick, list, goals                       bool
 }
 
 func main() {
@@ -53,6 +54,7 @@ func parse() (o options) {
 	flag.StringVar(&o.beside, "beside", "", "another server to measure beside it instead of an etcd, such as an older rusd; the table goes to e2e/out")
 	flag.StringVar(&o.out, "out", "", "table (default: docs/benchmarks.md; with --quick, --run or --beside in e2e/out instead)")
 	flag.StringVar(&o.only, "run", "", "only rows whose name matches this regular expression; some that take long are measured only so")
+	flag.BoolVar(&o.goals, "goals", false, "the rows that have goals, beside etcd "+goalsEtcd+"; as root, half an hour a round")
 	flag.BoolVar(&o.list, "list", false, "print the names of all rows and stop")
 	flag.IntVar(&o.rounds, "rounds", 3, "alternating rounds")
 	flag.IntVar(&o.keys, "keys", 1_000_000, "keys in the restart row, 0 for none")
@@ -61,6 +63,9 @@ func parse() (o options) {
 	flag.Parse()
 	if flag.NArg() > 0 || o.rounds < 1 || o.keys < 0 || o.kills < 0 || o.root == "" {
 		step.Failf("bad arguments, see scripts/bench.sh --help")
+	}
+	if o.goals {
+		o.against, o.only = goalsEtcd, cmp.Or(o.only, ".")
 	}
 	if o.out == "" {
 		dir := "docs"
@@ -78,7 +83,7 @@ func parse() (o options) {
 func bench(o options) {
 	only := step.Get(regexp.Compile(o.only))
 	rows := slices.DeleteFunc(rowsOf(o.keys, o.kills), func(r row) bool {
-		return !only.MatchString(r.name) || r.asked && o.only == "" && !o.list || r.total+r.preload == 0
+		return !only.MatchString(r.name) || r.asked && o.only == "" && !o.list || r.total+r.preload == 0 || o.goals && r.goals == nil
 	})
 	if o.list {
 		for _, r := range rows {
@@ -97,6 +102,9 @@ func bench(o options) {
 			}
 			for turn := range turns {
 				s := turns[(turn+round)%2]
+				if r.alone && s.name != rusdName {
+					continue
+				}
 				got, err := measure(r, s, filepath.Join(o.root, "e2e", "bin"))
 				step.Mustf(err, "%s, %s", s.name, r.name)
 				if s.env != nil && got.Database > 0 {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"math/rand"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -86,7 +87,12 @@ func measure(r row, s server, tools string) (got sample, err error) {
 			if r.size == 0 {
 				r.size = 1024
 			}
-			c.load(r.preload, r.key, r.size)
+			key := r.key
+			if r.shuffled {
+				order := rand.Perm(r.preload)
+				key = func(i int) string { return r.key(order[i]) }
+			}
+			c.load(r.preload, key, r.size)
 			c.settle()
 		}
 		if r.own != nil {

@@ -10,7 +10,6 @@ import (
 	"os/exec"
 	"strconv"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/gogo/protobuf/proto"
@@ -78,12 +77,7 @@ func sendProbes(addr, kind, pace string) {
 		return err
 	}
 	if kind == bareSyncs {
-		file := step.Get(os.CreateTemp("", "syncs"))
-		step.Must(os.Remove(file.Name()))
-		send = func() error {
-			_, err := file.WriteAt(make([]byte, 256), 0)
-			return errors.Join(err, syscall.Fdatasync(int(file.Fd())))
-		}
+		send = syncer()
 	}
 	ended := make(chan struct{})
 	go func() {

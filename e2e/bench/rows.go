@@ -4,23 +4,25 @@ import "fmt"
 
 // A row is one line of the table: how the tool is called and on how many members, or what measures in its place.
 type row struct {
-	name    string
-	members int // 0: one
-	clients int
-	total   int
-	preload int              // keys written before the measurement
-	key     func(int) string // their names, if not k and a number
-	size    int              // of their values, if not 1 KiB
-	args    []string
-	events  int      // what one of total brings about at the clients, if that is what counts
-	beside  []string // a load that goes on meanwhile
-	rate    bool     // the tool's latencies say nothing here
-	own     func(*cluster, row) sample
-	oneCore bool     // the callers share one, and leave the server the others
-	flags   []string // of both servers
-	as      string   // the version that rusd is, if it matters
+	name     string
+	members  int // 0: one
+	clients  int
+	total    int
+	preload  int              // keys written before the measurement
+	key      func(int) string // their names, if not k and a number
+	size     int              // of their values, if not 1 KiB
+	shuffled bool             // they are written in no order, so that neighbours lie apart in the file
+	args     []string
+	events   int      // what one of total brings about at the clients, if that is what counts
+	beside   []string // a load that goes on meanwhile
+	rate     bool     // the tool's latencies say nothing here
+	own      func(*cluster, row) sample
+	oneCore  bool     // the callers share one, and leave the server the others
+	flags    []string // of both servers
+	as       string   // the version that rusd is, if it matters
 
 	asked bool // takes long: only when --run is there and matches
+	alone bool // too much for etcd
 	goals []goal
 }
 
@@ -39,10 +41,11 @@ func rowsOf(keys, kills int) []row {
 		return append([]string{"range", keyName(7), "--consistency=" + consistency}, more...)
 	}
 	unnoticed := goal{besideIt, p99, 1.5, beforeIt}
+	noLarger := goal{"", onDisk, 1, ofEtcd}
 	// A hundred keys are loaded with each entry. So the log is let go of as if they had come one by one.
 	shortLog := []string{"--snapshot-count", "1000"}
 	return []row{
-		{name: "put, 1 client", clients: 1, total: 5_000, args: putArgs("put"),
+		{name: "put, 1 client", clients: 1, total: 5_000, args: putArgs("put"), own: lonePuts,
 			goals: []goal{{"", requestsPerSecond, 1.6, ofEtcd}, {"", cpuPerThousand, 0.3, ofEtcd}}},
 		{name: "put, 64 clients", clients: 64, total: 50_000, args: putArgs("put")},
 		{name: "put, 1,000 clients", clients: 1_000, total: 100_000, args: putArgs("put")},
@@ -60,7 +63,7 @@ func rowsOf(keys, kills int) []row {
 		{name: "list of 10,000 keys of 1 KiB, 4 clients", clients: 4, total: 200, preload: 10_000,
 			args: []string{"range", "k", "l", "--consistency=l"}},
 		{name: "page of 500 keys, out of 300,000", clients: 1, total: 100, preload: 300_000, key: podName, size: 100, own: pages},
-		{name: "page of 500 keys, out of 3,000,000", clients: 1, total: 100, preload: 3_000_000, key: podName, size: 100, own: pages, asked: true,
+		{name: "page of 500 keys, out of 3,000,000", clients: 1, total: 50, preload: 3_000_000, key: podName, size: 100, shuffled: true, own: pages, asked: true,
 			goals: []goal{{"", p50, 3.0 / 626, ofEtcd}, {readBefore, p50, 1.0 / 236, ofEtcd}}},
 		{name: "8 callers who each list 100 MB", clients: 8, total: 24, preload: 100_000, own: lists},
 		{name: "8 callers on one core who each list 100 MB", clients: 8, total: 24, preload: 100_000, own: lists, oneCore: true, asked: true,
@@ -71,7 +74,7 @@ func rowsOf(keys, kills int) []row {
 			args: []string{"watch-latency", "--put-rate=200"}},
 		{name: "watch latency, 100 clients, puts at 500/s", clients: 100, total: 2_000, events: 100,
 			args: []string{"watch-latency", "--put-rate=500"}},
-		{name: "watch latency, 10 clients, puts without a pause", clients: 10, total: 20_000, events: 10,
+		{name: "watch latency, 10 clients, puts without a pause", clients: 10, total: 5_000, events: 10,
 			args: []string{"watch-latency", "--put-rate=100000"}, goals: []goal{{"", requestsPerSecond, 1.5, ofEtcd}, {"", p99, 0.5, ofEtcd}}},
 		{name: "put, 3 members, 1,000 clients", members: 3, clients: 1_000, total: 50_000, args: putArgs("put")},
 		{name: "txn-put, 3 members, 1,000 clients", members: 3, clients: 1_000, total: 50_000, args: putArgs("txn-put")},
@@ -107,11 +110,11 @@ func rowsOf(keys, kills int) []row {
 		// With a million keys of 1 KiB.
 		{name: "large store: put, 64 clients", clients: 64, total: 300_000, preload: 1_000_000, args: putArgs("put"), asked: true},
 		{name: "large store: SIGKILL to first read", preload: 1_000_000, own: restart, asked: true,
-			goals: []goal{{"", p50, 1 / 6.5, ofEtcd}, {"", peakMemory, 200.0 / 1861, ofEtcd}}},
+			goals: []goal{{"", p50, 1 / 6.5, ofEtcd}, {"", peakMemory, 200.0 / 1861, ofEtcd}, noLarger}},
 		{name: "large store: SIGKILL to first read, 3,000,000 keys of 256 bytes", preload: 3_000_000, size: 256, own: restart, asked: true,
-			goals: []goal{{"", p50, 2 / 15.4, ofEtcd}, {"", peakMemory, 400.0 / 2083, ofEtcd}}},
+			goals: []goal{{"", p50, 2 / 15.4, ofEtcd}, {"", peakMemory, 400.0 / 2083, ofEtcd}, noLarger}},
 		{name: "large store: SIGKILL to first read, 10,000,000 keys of 100 bytes", preload: 10_000_000, size: 100, flags: shortLog, own: restart, asked: true,
-			goals: []goal{{"", p50, 0.25, ofEtcd}, {"", onDisk, 1, ofEtcd}}},
+			goals: []goal{{"", p50, 0.25, ofEtcd}, noLarger}},
 		{name: "large store: snapshot", preload: 1_000_000, own: snapshots, asked: true,
 			goals: []goal{{"", p50, 1.5, plainCopy}, {"", peakMemory, 1.2, beforeIt}}},
 		{name: "large store: defragment, with half of the keys gone", preload: 1_000_000, own: defragment, asked: true,
@@ -120,5 +123,7 @@ func rowsOf(keys, kills int) []row {
 			goals: []goal{{"", p50, 1.5, plainCopy}, unnoticed}},
 		{name: "large store: 500,000 keys by RangeStream", preload: 500_000, own: streamed, as: "3.7", asked: true},
 		{name: "large store: start on the directory of an etcd, values of 256 bytes", total: 1_000_000, own: takeover, asked: true},
+		{name: "as large as the disk allows, up to 100 GB, values of 3,900 bytes", total: 25_000_000, flags: []string{"--quota-backend-bytes", "200000000000"},
+			own: fillDisk, asked: true, alone: true},
 	}
 }

@@ -55,25 +55,34 @@ func podName(i int) string { return fmt.Sprintf("%snamespace-%05d/%069d", podsPr
 // counts what is left does more for an early page than for a late one. Then it reads the same pages again.
 func pages(c *cluster, r row) sample {
 	revision := c.revision()
+	first := func(i int) int { return i * r.preload / r.total }
+	request := func(i int) *pb.RangeRequest {
+		q := &pb.RangeRequest{Key: []byte(podsPrefix), RangeEnd: harness.PrefixEnd([]byte(podsPrefix)), Limit: pageKeys}
+		if i > 0 {
+			q.Key, q.Revision = []byte(podName(first(i)-1)+"\x00"), revision
+		}
+		return q
+	}
 	pass := func() sample {
-		return c.calls(r, func(conn *grpc.ClientConn, i int) {
-			first := i * r.preload / r.total
-			q := &pb.RangeRequest{Key: []byte(podsPrefix), RangeEnd: harness.PrefixEnd([]byte(podsPrefix)), Limit: pageKeys}
-			if i > 0 {
-				q.Key, q.Revision = []byte(podName(first-1)+"\x00"), revision
-			}
-			page := ask[*pb.RangeResponse](conn, q)
-			step.Must(isRange(page, podName, first, r.preload, pageKeys))
+		got := make([]*pb.RangeResponse, r.total)
+		s := c.calls(r, func(conn *grpc.ClientConn, i int) { got[i] = ask[*pb.RangeResponse](conn, request(i)) })
+		for i, page := range got {
+			step.Must(isRange(page, podName, first(i), r.preload, pageKeys))
 			if page.Header.Revision != revision {
 				step.Failf("a page of revision %d at %d", page.Header.Revision, revision)
 			}
-		})
+		}
+		return s
 	}
-	own := ownCPU()
-	first, again := c.measured(pass), c.measured(pass)
-	again.Row = readBefore
-	first.more = []sample{again, {Row: theClient, CPU: (ownCPU() - own) * 1000 / float64(2*r.total)}}
-	return first
+	s, again := c.measured(pass), c.measured(pass)
+	raw := c.calls(r, func(conn *grpc.ClientConn, i int) {
+		ctx, cancel := harness.Ctx(patience)
+		defer cancel()
+		step.Must(conn.Invoke(ctx, "/etcdserverpb.KV/Range", request(i), new(int), grpc.ForceCodec(harness.Lengths{})))
+	})
+	again.Row, raw.Row = readBefore, "– once more, and the client does not decode them"
+	s.more = []sample{again, raw, fetched(c.database())}
+	return s
 }
 
 // isRange checks an answer that should begin with key number from of those that were loaded.
@@ -112,6 +121,10 @@ func lists(c *cluster, r row) (s sample) {
 
 	s.Rate, s.RSS, beside.RSS = 0, beside.RSS, 0 // less than one a second
 	s.more = []sample{before, beside}
+	if r.oneCore {
+		r.total = r.clients
+		s.more = append(s.more, c.probe(probe{bareSyncs, pace}, "beside them", func() { hold(func() { c.calls(r, list) }) }))
+	}
 	return s
 }
 

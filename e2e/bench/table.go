@@ -92,7 +92,7 @@ func table(o options, reference string, samples []sample) string {
 			case a == 0 && b == 0:
 				t.WriteString(" – |")
 			case b == 0:
-				fmt.Fprintf(&t, " "+c.format+" / "+c.format+" |", a, b)
+				fmt.Fprintf(&t, " "+c.format+" / – |", a)
 			default:
 				fmt.Fprintf(&t, " "+c.format+" / "+c.format+" = **%.2f** |", a, b, a/b)
 			}

@@ -95,14 +95,16 @@ func laggards(c *cluster, r row) (s sample) {
 	c.load(r.total, keyName, 1024)
 	c.settle()
 	peak := c.peak()
-	beside := c.puts(pace, besideIt, func() {
+	catchUp := func(stream pb.Watch_WatchClient) sample {
 		wait()
-		s = once(func() {
+		return once(func() {
 			for left := r.total; left > 0; {
-				left -= len(step.Get(streams[0].Recv()).Events)
+				left -= len(step.Get(stream.Recv()).Events)
 			}
 		})
-	})
-	s.RSS, s.more = max(peak, beside.RSS), []sample{before, beside}
+	}
+	beside := c.puts(pace, besideIt, func() { s = catchUp(streams[0]) })
+	bare := c.probe(probe{bareSyncs, pace}, "while the next one reads", func() { catchUp(streams[1]) })
+	s.RSS, s.more = max(peak, beside.RSS), []sample{before, beside, bare}
 	return s
 }
