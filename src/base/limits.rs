@@ -15,6 +15,9 @@ pub const APPLY_GAP_MAX: u64 = 5000;
 pub const RAFT_MESSAGE_BYTES_MAX: u64 = 1024 * 1024;
 /// Appends in flight to one follower (etcd v3.5.17 maxInflightMsgs).
 pub const RAFT_INFLIGHT_MAX: usize = 512;
+/// The same while they are read from the disk: raft makes all that it may send in one go, and no
+/// heartbeat leaves meanwhile.
+pub const RAFT_INFLIGHT_FROM_DISK_MAX: usize = 8;
 /// Mailbox of RaftActor: requests beyond it are refused at the edge.
 pub const RAFT_MAILBOX_MAX: usize = 65_536;
 /// Proposals waiting for a leader; each also ends with its request timeout.
@@ -109,3 +112,6 @@ pub const SNAPSHOTS_SENDING_MAX: usize = 16;
 pub const CHECKPOINT_BYTES_AT_FIRST: u64 = 64 * 1024 * 1024;
 /// Bytes of checkpoints that each second earns, beside those that go to the log.
 pub const CHECKPOINT_BYTES_PER_SECOND: u64 = 256 * 1024;
+/// Bytes of the log that the database file may lack before writes are slowed, and checkpoints are
+/// written whatever they cost.
+pub const CHECKPOINT_LAG_BYTES: u64 = 256 * 1024 * 1024;

@@ -237,10 +237,21 @@ impl<A: Archive> Driver<A> {
         if self.leads_from_outside() && asks.contains(&message.get_msg_type()) {
             return Ok(());
         }
+        self.fit_window(message.from);
         // The crate's own errors here (an unknown peer's response, a dropped proposal) change
         // nothing; the sender retries as it would after a lost message.
         let _ = self.raw.step(message);
         Ok(())
+    }
+
+    /// Sets how many appends may be on their way to a peer, before its answer lets more go.
+    fn fit_window(&mut self, peer: u64) {
+        let Some(progress) = self.raw.raft.prs().get(peer) else { return };
+        let window = match self.raw.store().is_archived(progress.next_idx) {
+            true => limits::RAFT_INFLIGHT_FROM_DISK_MAX,
+            false => limits::RAFT_INFLIGHT_MAX,
+        };
+        self.raw.raft.adjust_max_inflight_msgs(peer, window);
     }
 
     /// Asks for a read index under a context that was never used before.

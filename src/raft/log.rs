@@ -155,6 +155,11 @@ impl<A: Archive> Log<A> {
         self.cache_bytes = 0;
     }
 
+    /// Whether this entry is no longer in memory.
+    pub fn is_archived(&self, index: u64) -> bool {
+        index + self.cache.len() as u64 <= self.last_index
+    }
+
     fn trim(&mut self) {
         while self.cache.len() > limits::LOG_CACHE_ENTRIES_MAX
             || self.cache_bytes > limits::LOG_CACHE_BYTES_MAX

@@ -410,3 +410,41 @@ fn a_leader_whose_port_refuses_is_not_waited_for() {
     }
     assert_eq!((ticks, nodes[1].standing().term), (3, 3));
 }
+
+#[test]
+fn a_member_that_is_far_behind_gets_the_log_a_little_at_a_time() {
+    /// Entries so large that each is a message.
+    struct Large;
+    impl Archive for Large {
+        fn entries(&self, index: u64, _: u64, _: u64) -> Result<Vec<Entry>, String> {
+            Ok(vec![Entry { index, term: 1, ..Entry::default() }])
+        }
+    }
+    let mut nodes = [(1, 400), (2, 3)].map(|(id, last_index)| {
+        let start = LogStart {
+            hard_state: HardState { term: 1, vote: 0, commit: last_index },
+            conf_state: ConfState { voters: vec![1, 2], ..ConfState::default() },
+            last_index,
+            term_runs: vec![(1, 1)],
+            ..LogStart::default()
+        };
+        let (member, applied) = (MemberId(id), last_index);
+        let settings = Settings { member, election_ticks: 10, pre_vote: true, applied };
+        Driver::new(settings, start, Large, &slog::Logger::root(slog::Discard, slog::o!())).unwrap()
+    });
+    nodes[0].campaign().unwrap();
+    let mut most = 0;
+    for _ in 0..200 {
+        let mut outside = Outside::default();
+        for node in &mut nodes {
+            while node.turn(&mut outside).unwrap().is_some() {}
+        }
+        let is_old = |message: &&Message| message.entries.iter().any(|entry| entry.term == 1);
+        most = outside.mail.iter().filter(is_old).count().max(most);
+        for message in outside.mail {
+            nodes[message.to as usize - 1].step(message).unwrap();
+        }
+    }
+    assert_eq!(most, limits::RAFT_INFLIGHT_FROM_DISK_MAX);
+    assert_eq!(nodes[1].standing().committed, 401);
+}
