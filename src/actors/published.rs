@@ -49,6 +49,8 @@ pub struct Published {
     commit_durable: AtomicU64,
     /// Bytes that went to the WAL since the start.
     log_bytes: AtomicU64,
+    /// The same when the newest checkpoint that is whole was begun.
+    checkpointed_bytes: AtomicU64,
     is_disk_full: AtomicBool,
     /// See `actors::auth::shared`.
     pub(super) auth: OnceLock<AuthReader>,
@@ -97,6 +99,7 @@ impl Published {
             leader_changes: AtomicU64::new(0),
             commit_durable: AtomicU64::new(applied),
             log_bytes: AtomicU64::new(0),
+            checkpointed_bytes: AtomicU64::new(0),
             is_disk_full: AtomicBool::new(false),
             auth: OnceLock::new(),
             auth_changes: watch::Sender::default(),
@@ -375,6 +378,16 @@ impl Published {
     /// Bytes that went to the WAL since the start.
     pub fn log_bytes(&self) -> u64 {
         self.log_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Those of them that the database file lacks, about.
+    pub fn checkpoint_lag(&self) -> u64 {
+        self.log_bytes().saturating_sub(self.checkpointed_bytes.load(Ordering::Relaxed))
+    }
+
+    /// The checkpointer only.
+    pub fn publish_checkpointed(&self, log_bytes: u64) {
+        self.checkpointed_bytes.store(log_bytes, Ordering::Relaxed);
     }
 
     /// RaftActor only, after a sync.

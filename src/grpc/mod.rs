@@ -4,6 +4,7 @@
 
 pub mod access;
 pub mod auth;
+mod brake;
 mod budget;
 mod caller;
 pub mod calls;

@@ -2,6 +2,7 @@
 //! While several parties write, each may have only so much under way, and the rest of a flood waits
 //! here, where others pass it.
 
+use super::brake::Brake;
 use super::edge::Edge;
 use super::heavy;
 use crate::base::clock::{Clock as _, SystemClock};
@@ -37,6 +38,7 @@ pub(super) type Turn<'a> = Option<[SemaphorePermit<'a>; 2]>;
 pub(super) struct WriteShares {
     prefixes: Vec<Semaphore>,
     callers: Vec<Semaphore>,
+    brakes: Vec<Brake>,
     hasher: RandomState,
     begun: Instant,
     /// Hash of the party that wrote last; 0 before the first.
@@ -51,6 +53,7 @@ impl WriteShares {
         WriteShares {
             prefixes: lanes(PREFIX_UNITS),
             callers: lanes(CALLER_UNITS),
+            brakes: (0..LANES).map(|_| Brake::default()).collect(),
             hasher: RandomState::default(),
             begun: SystemClock.now(),
             last: AtomicU64::new(0),
@@ -58,11 +61,24 @@ impl WriteShares {
         }
     }
 
-    async fn turn(&self, caller: &str, prefix: &[u8], bytes: u64, now: Instant) -> Turn<'_> {
+    /// `lag`: bytes that the database file lacks.
+    async fn turn(
+        &self,
+        caller: &str,
+        prefix: &[u8],
+        bytes: u64,
+        lag: u64,
+        now: Instant,
+    ) -> Turn<'_> {
         let (party, second) =
             (self.hasher.hash_one((caller, prefix)), (now - self.begun).as_secs());
         if self.last.load(Relaxed) != party && self.last.swap(party, Relaxed) != 0 {
             self.shared_until.store(second + SHARED_SECONDS, Relaxed);
+        }
+        let braked =
+            self.brakes[party as usize % LANES].wait(bytes, lag, now - self.begun, WAIT_MAX);
+        if !braked.is_zero() {
+            tokio::time::sleep(braked).await;
         }
         if second >= self.shared_until.load(Relaxed) {
             return None;
@@ -74,7 +90,7 @@ impl WriteShares {
         let both = async {
             Some([prefix.acquire_many(units).await.ok()?, caller.acquire_many(units).await.ok()?])
         };
-        tokio::time::timeout(WAIT_MAX, both).await.ok()?
+        tokio::time::timeout(WAIT_MAX - braked, both).await.ok()?
     }
 }
 
@@ -84,7 +100,8 @@ impl Edge {
         LIGHT_CALLS.note();
         let caller = self.caller_name(call);
         let caller = caller.as_deref().unwrap_or_default();
-        self.write_shares.turn(caller, heavy::prefix(key), bytes, SystemClock.now()).await
+        let lag = self.node.core().map_or(0, |core| core.shared.checkpoint_lag());
+        self.write_shares.turn(caller, heavy::prefix(key), bytes, lag, SystemClock.now()).await
     }
 }
 
@@ -105,14 +122,14 @@ mod tests {
 
     /// The large writes, out of twenty, that may go at once.
     fn flood(shares: &WriteShares, prefix: fn(u8) -> u8, now: Instant) -> Vec<Turn<'_>> {
-        let write = |n| shares.turn("mad", &[prefix(n)], 1 << 20, now).now_or_never();
+        let write = |n| shares.turn("mad", &[prefix(n)], 1 << 20, 0, now).now_or_never();
         (0..20).filter_map(write).collect()
     }
 
     /// Of several parties, since one may meet the flood in its lane.
     fn passes(shares: &WriteShares, parties: [(&str, &str); 3]) -> bool {
         parties.iter().any(|(caller, prefix)| {
-            shares.turn(caller, prefix.as_bytes(), 100, shares.begun).now_or_never().is_some()
+            shares.turn(caller, prefix.as_bytes(), 100, 0, shares.begun).now_or_never().is_some()
         })
     }
 
@@ -125,7 +142,7 @@ mod tests {
         let under_way = flood(&shares, |_| 0, now);
         assert_eq!(under_way.len(), 2);
         assert!(passes(&shares, prefixes));
-        assert!(shares.turn("mad", &[0], 1, now).await.is_none(), "it goes after a while");
+        assert!(shares.turn("mad", &[0], 1, 0, now).await.is_none(), "it goes after a while");
         assert_eq!(flood(&shares, |_| 0, now + Duration::from_secs(SHARED_SECONDS)).len(), 20);
     }
 

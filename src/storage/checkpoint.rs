@@ -28,10 +28,8 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Bytes that are written before they are synced: a sync of the log that comes meanwhile waits for
-/// no more than these.
-const CHUNK_BYTES: usize = 1024 * 1024;
-/// The same for a whole file, which takes so long that all callers would notice.
+/// Bytes of a whole file that are written before they are synced: a sync of the log that comes
+/// meanwhile waits for no more than these.
 const REPLACEMENT_CHUNK_BYTES: usize = 128 * 1024;
 /// etcd removes files whose names begin so when it starts.
 const TEMPORARY: &str = "db.tmp.rusd";
@@ -112,6 +110,7 @@ pub struct Checkpoint {
     current: Option<Current>,
     /// One for each replacement whose file before is still read, or not yet freed.
     retired: Vec<Retired>,
+    expected_bytes: u64,
 }
 
 /// A state that is on the disk and that no meta page names yet.
@@ -143,7 +142,7 @@ impl Prepared {
 impl Checkpoint {
     /// Of the directory `dir`, which has no database file.
     pub fn none(dir: &Path) -> Checkpoint {
-        Checkpoint { dir: dir.to_owned(), current: None, retired: Vec::new() }
+        Checkpoint { dir: dir.to_owned(), current: None, retired: Vec::new(), expected_bytes: 0 }
     }
 
     /// Of the directory `dir`, whose database file is `file`, locked, and perhaps the last level of
@@ -173,6 +172,11 @@ impl Checkpoint {
         pages * PAGE_BYTES as u64
     }
 
+    /// The next growth has about so many bytes of new rows: the more, the larger its parts.
+    pub fn expect(&mut self, bytes: u64) {
+        self.expected_bytes = bytes;
+    }
+
     fn path(&self) -> PathBuf {
         self.dir.join("db")
     }
@@ -186,7 +190,7 @@ impl Checkpoint {
             Some(current) if current.can_grow() => {
                 // IMPORTANT: before the first page, which changes the file's size and time.
                 engine.writing_origin(fingerprint::state(&current.file)?)?;
-                current.grow(&view, index, pace)
+                current.grow(&view, self.expected_bytes, pace)
             }
             _ => self.prepare_other(view, index, pace),
         }
@@ -308,12 +312,13 @@ impl Current {
     }
 
     /// Writes what changed.
-    fn grow(&mut self, view: &View, index: u64, pace: Pace<'_>) -> Result<Prepared> {
+    fn grow(&mut self, view: &View, expected: u64, pace: Pace<'_>) -> Result<Prepared> {
+        let index = view.consistent_index();
         failpoint::io(failpoint::CHECKPOINT_WRITE)
             .map_err(|error| ImageError::Row(WriteError::Io(error)))?;
         let growing = self.growing.take();
         let grown = growing.map_or_else(|| Growing::open(&self.file, &self.pins), Ok);
-        match grown.and_then(|growing| growing.grow(view, pace)) {
+        match grown.and_then(|growing| growing.grow(view, expected, pace)) {
             Ok(grown) => {
                 Ok(Prepared { index, bytes: grown.bytes(), tree: Tree::Grown(grown.into()) })
             }

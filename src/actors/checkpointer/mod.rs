@@ -23,6 +23,7 @@ use crate::actors::published::Published;
 use crate::actors::rt;
 use crate::apply::Machine;
 use crate::base::clock::Clock;
+use crate::base::limits::CHECKPOINT_LAG_BYTES;
 use crate::mvcc::Reader;
 use crate::mvcc::backend::{Backend as _, BackendError};
 use crate::obs::log::known;
@@ -249,7 +250,6 @@ pub fn start(handle: CheckpointerHandle, parts: Parts) -> std::io::Result<Runnin
         snaps: VecDeque::new(),
         hurry: false,
         shrink: Vec::new(),
-        log_bytes: 0,
         rest: Rest::new(now),
         retry: RETRY_MIN,
         replaced: Vec::new(),
@@ -270,8 +270,6 @@ struct Worker {
     snaps: VecDeque<Point>,
     hurry: bool,
     shrink: Vec<Shrinking>,
-    /// Bytes of the log when the newest checkpoint was begun.
-    log_bytes: u64,
     rest: Rest,
     /// The pause after the next error.
     retry: Duration,
@@ -322,7 +320,7 @@ impl Worker {
             self.index.look(now, log_bytes, &mut pace);
             self.parts.checkpoint.free_replaced(&mut pace);
             let engine = self.parts.engine.now();
-            let is_awaited = !self.shrink.is_empty() || !engine.may_remove();
+            let is_awaited = !self.shrink.is_empty() || !engine.may_remove() || self.slows_writes();
             if !self.rest.is_over(now, log_bytes, is_awaited) {
                 continue;
             }
@@ -350,7 +348,7 @@ impl Worker {
         };
         let Fresh { checkpoint, engine, machine } = fresh;
         self.parts.checkpoint = checkpoint;
-        self.log_bytes = self.parts.shared.log_bytes();
+        self.parts.shared.publish_checkpointed(self.parts.shared.log_bytes());
         self.replaced.push(self.parts.engine.now());
         self.parts.engine.replace(engine);
         self.handle.0.installing.store(false, Ordering::Release);
@@ -369,6 +367,10 @@ impl Worker {
         index.is_none_or(|index| index < engine.position().0) || engine.removed_rows() > 0
     }
 
+    fn slows_writes(&self) -> bool {
+        self.parts.shared.checkpoint_lag() >= CHECKPOINT_LAG_BYTES
+    }
+
     /// How the next one is written, and what of the budget that takes.
     fn next(&self) -> (Way, u64) {
         let checkpoint = &self.parts.checkpoint;
@@ -383,7 +385,7 @@ impl Worker {
             return (Way::Grow, 0);
         }
         // New rows are about what the log has become longer.
-        (Way::Grow, overhead + self.parts.shared.log_bytes().saturating_sub(self.log_bytes))
+        (Way::Grow, overhead + self.parts.shared.checkpoint_lag())
     }
 
     fn work(&mut self) -> Result<(), Box<dyn std::error::Error>> {
@@ -391,7 +393,7 @@ impl Worker {
             self.parts.checkpoint.index().is_none_or(|index| index < snap.index)
         });
         let (way, cost) = self.next();
-        let affordable = self.budget.affords(cost);
+        let affordable = self.budget.affords(cost) || self.slows_writes();
         if !self.shrink.is_empty() {
             let written = self.write(way, true);
             let mut pace = self.pace();
@@ -421,7 +423,9 @@ impl Worker {
         let (log_bytes, mut part_begun) = (shared.log_bytes(), clock.now());
         move || {
             let logged = shared.log_bytes().saturating_sub(log_bytes);
-            if (1..PART_RESTS_LOG_BYTES_MAX).contains(&logged) {
+            if (1..PART_RESTS_LOG_BYTES_MAX).contains(&logged)
+                && shared.checkpoint_lag() < CHECKPOINT_LAG_BYTES
+            {
                 let took = clock.now().duration_since(part_begun);
                 std::thread::sleep((took * PART_REST_FACTOR).min(PART_REST_MAX));
             }
@@ -437,6 +441,7 @@ impl Worker {
         let mut rest = self.pace();
         let mut pace = || !paced || rest();
         let engine = self.parts.engine.now();
+        self.parts.checkpoint.expect(self.parts.shared.checkpoint_lag());
         let prepared = match self.parts.checkpoint.prepare(&engine, way, &mut pace) {
             Err(error @ CheckpointError::CannotGrow(_)) => {
                 tracing::debug!(%error, "replacing etcd's database file");
@@ -448,7 +453,7 @@ impl Worker {
         self.wait_for_commit(prepared.index())?;
         let (index, bytes) = (prepared.index(), prepared.bytes());
         self.parts.checkpoint.publish(prepared, &engine)?;
-        self.log_bytes = log_bytes;
+        self.parts.shared.publish_checkpointed(log_bytes);
         let now = self.parts.clock.now();
         let took = now.duration_since(begun);
         self.rest.begin(now, took, bytes);

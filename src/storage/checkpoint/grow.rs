@@ -2,7 +2,7 @@
 //! those that a compaction has taken out, and small buckets that are others than before are written
 //! anew.
 
-use super::{CHUNK_BYTES, CheckpointError, Pace, Result};
+use super::{CheckpointError, Pace, Result};
 use crate::mvcc::BUCKETS;
 use crate::mvcc::backend::Bucket;
 use crate::storage::bbolt::{GrowError, Grower, Growth, Meta, Pins, Settled, WriteError};
@@ -21,6 +21,15 @@ const ELEMENT_BYTES: u64 = 16;
 /// The least that is expected of a growth: the right edge of the tree, the root, the free list, a
 /// meta page.
 const OVERHEAD_BYTES_MIN: u64 = 8 * 4096;
+/// A growth is written and synced in so many parts, within these bounds. A sync of the log waits
+/// for one part; but each part waits for the log as well, so that small ones never catch up.
+const PARTS: u64 = 32;
+const PART_BYTES_MIN: u64 = 256 * 1024;
+const PART_BYTES_MAX: u64 = 32 * 1024 * 1024;
+
+fn part_bytes(growth_bytes: u64) -> u64 {
+    (growth_bytes / PARTS).clamp(PART_BYTES_MIN, PART_BYTES_MAX)
+}
 
 /// What is known of a file that grows.
 #[derive(Debug)]
@@ -86,15 +95,20 @@ impl Growing {
     }
 
     /// Writes what the view has and the file lacks, without what has gone since.
-    pub(super) fn grow(self, view: &View, pace: Pace<'_>) -> std::result::Result<Grown, NotGrown> {
+    pub(super) fn grow(
+        self,
+        view: &View,
+        expected: u64,
+        pace: Pace<'_>,
+    ) -> std::result::Result<Grown, NotGrown> {
         let Growing { grower, mut written, .. } = self;
         let last = grower.last_key().map(<[u8]>::to_vec);
         let mut growth = grower.begin();
         if view.removed().next().is_some() {
-            growth.prune(view.removed(), CHUNK_BYTES as u64, pace)?;
+            growth.prune(view.removed(), part_bytes(expected), pace)?;
         }
         let pruned = growth.bytes();
-        let mut feed = Feed { growth, pace, synced: pruned };
+        let mut feed = Feed { growth, pace, synced: pruned, expected };
         let mut rows = 0;
         for (name, bucket) in BUCKETS {
             if bucket == Bucket::Key {
@@ -147,12 +161,14 @@ struct Feed<'a> {
     growth: Growth<Arc<File>>,
     pace: Pace<'a>,
     synced: u64,
+    /// Too few after a start, when nobody knows.
+    expected: u64,
 }
 
 impl Feed<'_> {
     fn row(&mut self, key: &[u8], value: &[u8]) -> std::result::Result<(), NotGrown> {
         self.growth.row(key, value)?;
-        if self.growth.bytes() - self.synced >= CHUNK_BYTES as u64 {
+        if self.growth.bytes() - self.synced >= part_bytes(self.expected.max(self.synced)) {
             self.growth.sync()?;
             self.synced = self.growth.bytes();
             if !(self.pace)() {

@@ -120,6 +120,24 @@ async fn a_full_disk_costs_the_checkpoint_and_not_the_member() {
 }
 
 #[tokio::test]
+async fn a_flood_is_slowed_while_the_file_is_far_behind() {
+    let member = single_with(&[], "checkpoint-write=1*off->return").await;
+    let (mut kv, value) = (member.kv(), bytes::Bytes::from(vec![7; 1 << 20]));
+    let mut flood = async |mebibytes| {
+        let begun = Instant::now();
+        for _ in 0..mebibytes {
+            let put =
+                rpc::PutRequest { key: "k".into(), value: value.clone(), ..Default::default() };
+            kv.put(put).await.unwrap();
+        }
+        begun.elapsed()
+    };
+    flood(460).await;
+    let took = flood(20).await;
+    assert!(took > Duration::from_secs(2), "more than 8 MiB a second: {took:?}");
+}
+
+#[tokio::test]
 async fn released_segments_are_not_missed_when_the_store_is_gone() {
     const VALUE_BYTES: usize = 512 * 1024;
     let few = ["--experimental-snapshot-catchup-entries", "10", "--max-wals", "1"];
