@@ -57,9 +57,9 @@ const REMOVED_STOP_DELAY: Duration = Duration::from_secs(1);
 /// What the flags say about the work of this actor.
 #[derive(Clone)]
 pub struct Pace {
-    /// Rows that one compaction step may look at before other work gets its turn.
+    /// Rows of one batch of a compaction.
     pub compact_rows: usize,
-    /// Pause between compaction steps.
+    /// Pause for each such batch.
     pub compact_pause: Duration,
     /// A request whose apply takes longer is worth a warning.
     pub slow_apply: Duration,
@@ -96,6 +96,8 @@ pub struct StoreActor {
     /// What the metrics have of the tree's counts.
     tree_counted: Stats,
     timings: Timings,
+    /// Those that the compaction at hand has taken.
+    compact_steps: usize,
     snapshots: SnapshotParts,
     /// Members that were asked what entries have done there, and have yet to answer.
     asking: BTreeSet<MemberId>,
@@ -124,6 +126,7 @@ impl StoreActor {
             tree_watchers: TreeWatchers::default(),
             tree_counted: Stats::default(),
             timings: Timings::new(),
+            compact_steps: 0,
             snapshots,
             asking: BTreeSet::new(),
             healing: Healing::default(),

@@ -14,6 +14,20 @@ use std::time::{Duration, Instant};
 
 /// How often a compaction looks whether etcd's database file has given up what was taken out.
 const FILE_LOOK_INTERVAL: Duration = Duration::from_millis(10);
+/// A batch is done in steps of no more rows, since writes wait for a processor meanwhile. The
+/// pauses between them are no longer than this, and are taken from the one behind the batch.
+const STEP_ROWS_MAX: usize = 256;
+const STEP_PAUSE_MAX: Duration = Duration::from_millis(2);
+
+/// Rows of the step with this number, from 0, and the pause behind it.
+fn step(number: usize, batch_rows: usize, batch_pause: Duration) -> (usize, Duration) {
+    let steps = u32::try_from(batch_rows.div_ceil(STEP_ROWS_MAX)).unwrap_or(u32::MAX).max(1);
+    let short = (batch_pause / steps).min(STEP_PAUSE_MAX);
+    match batch_rows - number % steps as usize * STEP_ROWS_MAX {
+        left @ ..=STEP_ROWS_MAX => (left, batch_pause - short * (steps - 1)),
+        _ => (STEP_ROWS_MAX, short),
+    }
+}
 
 /// What this actor tells itself.
 #[derive(Message)]
@@ -34,19 +48,24 @@ impl StoreActor {
         ctx.notify(Compaction::Step);
     }
 
+    fn step_at_hand(&self) -> (usize, Duration) {
+        step(self.compact_steps, self.pace.compact_rows, self.pace.compact_pause)
+    }
+
     /// Has a thread look at the next rows. It drops on the way what the last step has cut off.
     fn compact_step(&mut self, ctx: &mut Context<Self>) {
         failpoint::hit(failpoint::COMPACT_STEP);
         if !self.replica.has_store() {
             return;
         }
+        let (rows, _) = self.step_at_hand();
         let machine = &mut self.replica.state.machine;
         if !machine.may_remove() {
             ctx.notify_later(Compaction::Step, FILE_LOOK_INTERVAL);
             return;
         }
         let cut_off = machine.take_cut_off();
-        let Some(look) = machine.compaction_look(self.pace.compact_rows) else {
+        let Some(look) = machine.compaction_look(rows) else {
             self.publish_compacted();
             drop_elsewhere(cut_off);
             return;
@@ -69,9 +88,12 @@ impl StoreActor {
             }
         };
         self.timings.compacted(revision, begin, progress);
+        let (_, pause) = self.step_at_hand();
+        self.compact_steps =
+            if progress == CompactProgress::More { self.compact_steps + 1 } else { 0 };
         match progress {
             CompactProgress::More => {
-                ctx.notify_later(Compaction::Step, self.pace.compact_pause);
+                ctx.notify_later(Compaction::Step, pause);
             }
             CompactProgress::Done => {
                 drop_elsewhere(self.replica.state.machine.take_cut_off());
@@ -116,5 +138,20 @@ impl Handler<Compaction> for StoreActor {
             Compaction::Step => self.compact_step(ctx),
             Compaction::Looked(begin, looked) => self.compacted(begin, looked, ctx),
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steps_add_up_to_the_batch_and_its_pause() {
+        let ms = Duration::from_millis;
+        let steps = [0, 1, 2, 3].map(|number| step(number, 600, ms(100)));
+        assert_eq!(steps, [(256, ms(2)), (256, ms(2)), (88, ms(96)), (256, ms(2))]);
+        assert_eq!(step(7, 10, ms(100)), (10, ms(100)));
+        assert_eq!(step(7, 0, ms(0)), (0, ms(0)));
+        assert_eq!(step(7, usize::MAX, ms(1)), (256, ms(0)));
     }
 }
