@@ -49,6 +49,8 @@ pub const CHECKPOINT_RENAME: &str = "checkpoint-rename";
 pub const SNAP_WRITE: &str = "snap-write";
 /// RaftActor is about to record a snapshot in the WAL.
 pub const SNAP_RECORD: &str = "snap-record";
+/// A client is about to get a snapshot; an error is the store's.
+pub const SNAP_SAVE: &str = "snap-save";
 /// A snapshot is about to be sent to a member; an error is the connection's.
 pub const SNAP_SEND: &str = "snap-send";
 /// A part of a snapshot is on its way; an error is the connection's.
@@ -96,6 +98,7 @@ pub const ALL: &[&str] = &[
     CHECKPOINT_RENAME,
     SNAP_WRITE,
     SNAP_RECORD,
+    SNAP_SAVE,
     SNAP_SEND,
     SNAP_SENDING,
     LOG_KEPT,

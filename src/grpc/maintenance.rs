@@ -4,6 +4,7 @@ use super::edge::{Edge, unexpected};
 use super::{snapshot, status, who};
 use crate::apply::Reply;
 use crate::base::error::Error;
+use crate::base::failpoint;
 use crate::base::ids::MemberId;
 use crate::base::release;
 use crate::base::threads;
@@ -130,7 +131,11 @@ impl rpc::maintenance_server::Maintenance for Service {
             true => self.0.node.storage_version().to_string(),
             false => String::new(),
         };
-        Ok(Response::new(Box::pin(snapshot::messages(version, move || (reads.image)()))))
+        let open = move || {
+            failpoint::io(failpoint::SNAP_SAVE).map_err(|error| error.to_string())?;
+            (reads.image)()
+        };
+        Ok(Response::new(Box::pin(snapshot::messages(version, open))))
     }
 
     async fn move_leader(

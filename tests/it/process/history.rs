@@ -5,6 +5,7 @@ use bytes::Bytes;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use rusd::pb::etcdserverpb as rpc;
 use rusd::storage::bbolt::{Db, Direction, Item};
+use rustix::process::Signal;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
@@ -113,6 +114,30 @@ async fn the_recorder_goes_on_behind_a_compaction_and_a_restore() {
     member.wipe();
     member.run("").await;
     shows(&recorder, "the cluster was restored: revision 1 follows 6\n  revisions 1 to 1,").await;
+}
+
+#[tokio::test]
+async fn a_snapshot_that_was_owed_before_a_restore_is_not_taken_for_ever() {
+    let mut member = single("snap-save=return").await;
+    for _ in 0..9 {
+        member.put("k", "old").await.unwrap();
+    }
+    let (mut owing, mut other) = (recorder(&member), recorder(&member));
+    owing.start("");
+    owing.logged("failed to take a snapshot").await;
+    owing.signal(Signal::STOP);
+    member.kill();
+    member.wipe();
+    member.run("").await;
+    other.more("--to", owing.data_dir().to_str().unwrap());
+    other.start("");
+    shows(&owing, "revisions 1 to 1,").await;
+    member.put("k", "new").await.unwrap();
+    shows(&owing, "revisions 1 to 2,").await;
+    owing.signal(Signal::CONT);
+    owing.logged("took a snapshot").await;
+    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+    assert_eq!(owing.log().matches("took a snapshot").count(), 1);
 }
 
 /// It was recorded from etcd 3.5.17, and is never to be made anew.
