@@ -13,6 +13,9 @@ use bytes::Bytes;
 
 /// Rows of the first pass that one slice looks at.
 const SIZING_ROWS: usize = 65_536;
+/// After so many bytes of rows a pass lets others have the processor. The kernel would leave it to
+/// the pass for milliseconds, at each of the threads that a put goes through.
+const TURN_BYTES: usize = 128 * 1024;
 
 /// Why an image cannot be made, or not be made to its end.
 #[derive(Debug, thiserror::Error)]
@@ -42,11 +45,13 @@ struct Pass<W> {
     bucket: usize,
     rows: Option<Rows>,
     writer: Writer<W>,
+    /// Of the rows since others had their turn.
+    turn_bytes: usize,
 }
 
 impl<W: std::io::Write> Pass<W> {
     fn new(view: View, writer: Writer<W>) -> Pass<W> {
-        Pass { view, bucket: 0, rows: None, writer }
+        Pass { view, bucket: 0, rows: None, writer, turn_bytes: 0 }
     }
 
     /// Takes a row, or begins a bucket; false at the end.
@@ -54,6 +59,11 @@ impl<W: std::io::Write> Pass<W> {
         if let Some(row) = self.rows.as_mut().and_then(Iterator::next) {
             let (key, value) = row?;
             self.writer.row(&key, &value)?;
+            self.turn_bytes += key.len() + value.len();
+            if self.turn_bytes >= TURN_BYTES {
+                self.turn_bytes = 0;
+                std::thread::yield_now();
+            }
             return Ok(true);
         }
         let Some((name, bucket)) = BUCKETS.get(self.bucket) else { return Ok(false) };
