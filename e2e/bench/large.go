@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -37,10 +38,11 @@ func fillDisk(c *cluster, r row) (s sample) {
 	const valueBytes, pageBytes = 3900, 4096
 	all, keys := min(int(disk.Bavail)*int(disk.Bsize)/4*3/pageBytes, r.total), 0
 	for _, share := range []int{8, 4, 2, 1} {
-		c.load(all/share-keys, func(i int) string { return podName(keys + i) }, valueBytes)
-		keys, s.RSS = all/share, c.peak()
+		took := once(func() { c.load(all/share-keys, func(i int) string { return podName(keys + i) }, valueBytes) }).Took[0]
+		keys, s.Rate, s.RSS = all/share, float64(all/share-keys)/took*1000, c.peak()
 		line := restart(c, row{})
 		line.Row = fmt.Sprintf("– SIGKILL to first read, with 1/%d of the keys", share)
+		fmt.Printf("%d keys: %s\n", keys, line)
 		s.more, s.Disk = append(s.more, line), line.Disk
 		q := &pb.RangeRequest{Key: []byte(podsPrefix), RangeEnd: []byte{0}, Limit: pageKeys}
 		step.Must(isRange(ask[*pb.RangeResponse](c.nodes[0].Conn(), q), podName, 0, keys, pageKeys))
@@ -123,18 +125,20 @@ func defragment(c *cluster, r row) (s sample) {
 	return s
 }
 
-// join is the time from the start of a new learner until it has all keys, while there are puts.
-func join(c *cluster, r row) (s sample) {
-	const pace = 500
-	leader := c.nodes[0]
-	before := c.puts(pace, beforeIt, func() { time.Sleep(5 * time.Second) })
+// newcomer is a learner that was added and is not started yet.
+func newcomer(c *cluster) *harness.Node {
 	// The second of a cluster, for its name.
 	n := harness.Cluster(harness.Opts{Bins: harness.Copies(2, c.path), Extra: usualFlags})[1]
-	n.Args = append(n.Args, "--initial-cluster", harness.InitialCluster([]*harness.Node{leader, n}), "--initial-cluster-state", "existing")
-	defer harness.Discard([]*harness.Node{n})
-	harness.AddMember(leader, n, true)
+	n.Args = append(n.Args, "--initial-cluster", harness.InitialCluster([]*harness.Node{c.nodes[0], n}), "--initial-cluster-state", "existing")
+	harness.AddMember(c.nodes[0], n, true)
+	return n
+}
+
+// joining is the time from the start of a newcomer until it has all keys, while there are puts.
+func joining(c *cluster, n *harness.Node) (s sample) {
+	before := c.puts(joinPace, beforeIt, func() { time.Sleep(5 * time.Second) })
 	revision := c.revision()
-	beside := c.puts(pace, besideIt, func() {
+	beside := c.puts(joinPace, besideIt, func() {
 		s = once(func() {
 			step.Must(n.Start())
 			step.Must(harness.Eventually(patience, func() error {
@@ -143,12 +147,33 @@ func join(c *cluster, r row) (s sample) {
 			}))
 		})
 	})
+	s.more = []sample{before, beside}
+	return s
+}
+
+const joinPace = 500
+
+// joinApart shows what a newcomer costs the leader. For want of a second machine it has its files in memory, and only
+// the processor time that nobody else wants.
+func joinApart(c *cluster, _ row) sample {
+	n, dir := newcomer(c), step.Get(os.MkdirTemp("/dev/shm", "member-"))
+	defer os.RemoveAll(dir)
+	defer harness.Discard([]*harness.Node{n})
+	n.Bin, n.Args = "chrt", slices.Concat([]string{"--idle", "0", n.Bin}, n.Args, []string{"--data-dir", dir})
+	return joining(c, n)
+}
+
+// join has a newcomer share disk and processors with the leader.
+func join(c *cluster, _ row) sample {
+	leader, n := c.nodes[0], newcomer(c)
+	defer harness.Discard([]*harness.Node{n})
+	s := joining(c, n)
 	s.RSS = float64(n.PeakRSS()) / mib
 	from := step.Get(leader.Status()).Leader
 	seconds, known := n.Metric(fmt.Sprintf(`etcd_network_snapshot_receive_total_duration_seconds_sum{From="%x"}`, from))
 	var plain sample
-	besideCopy := c.puts(pace, "beside that copy", func() { plain = copied(c.database()) })
-	s.more = []sample{before, beside, plain, besideCopy}
+	besideCopy := c.puts(joinPace, "beside that copy", func() { plain = copied(c.database()) })
+	s.more = append(s.more, plain, besideCopy)
 	// A small store comes by the log.
 	if known {
 		s.more = append(s.more, sample{Row: "– the store's way alone, with its check", Took: []float64{seconds * 1000}})

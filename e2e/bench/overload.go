@@ -18,9 +18,11 @@ import (
 // flood has callers on one core list all keys without end, and throw the bytes away.
 func flood(c *cluster, r row) (s sample) {
 	c.load(2*pageKeys, podName, 100)
+	// Long enough that no single hiccup of the machine is the p99.
+	wait := func() { time.Sleep(8 * time.Second) }
 	all := func(when string) {
 		for _, p := range []probe{{"puts", 500}, {"reads", 500}, {"pages", 100}, {bareSyncs, 200}} {
-			s.more = append(s.more, c.probe(p, when, func() { time.Sleep(3 * time.Second) }))
+			s.more = append(s.more, c.probe(p, when, wait))
 		}
 	}
 	all(beforeIt)

@@ -16,7 +16,8 @@ func MountDisk(dir string, bytes int64) *Disk {
 	step.Must(os.MkdirAll(dir, 0o700))
 	step.Must(os.WriteFile(d.image, nil, 0o600))
 	step.Must(os.Truncate(d.image, bytes))
-	step.Get(RunTool("mkfs.ext4", "-q", d.image))
+	// Or the kernel finishes it some seconds later, and holds up the syncs of all who share the disk below.
+	step.Get(RunTool("mkfs.ext4", "-q", "-E", "lazy_itable_init=0,lazy_journal_init=0", d.image))
 	step.Get(RunTool("mount", "-o", "loop", d.image, dir))
 	return d
 }

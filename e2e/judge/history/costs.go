@@ -8,6 +8,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"syscall"
@@ -27,9 +29,9 @@ const (
 	memoryMax     = 100 << 20
 )
 
-// put has 1 KiB that no compression helps with.
-func put(key int) *pb.PutRequest {
-	value := make([]byte, 1024)
+// put has so many bytes that no compression helps with.
+func put(key, bytes int) *pb.PutRequest {
+	value := make([]byte, bytes)
 	rand.Read(value)
 	return &pb.PutRequest{Key: fmt.Appendf(nil, "/registry/things/%08d", key), Value: value}
 }
@@ -38,7 +40,7 @@ func put(key int) *pb.PutRequest {
 func steady(n *harness.Node, seconds float64, acknowledged *sync.Map) float64 {
 	took, start := make([]float64, int(seconds*putsPerSecond)), time.Now()
 	harness.Parallel(200, len(took), func(i int) {
-		request := put(i)
+		request := put(i, 1024)
 		time.Sleep(time.Until(start.Add(time.Duration(i) * time.Second / putsPerSecond)))
 		sent := time.Now()
 		answer := step.Get(harness.Ask[*pb.PutResponse](n, request))
@@ -62,7 +64,10 @@ func (j *judge) latency(server string) {
 	defer os.RemoveAll(t.place)
 	recorder := t.Record(members)
 	defer recorder.Kill()
+	// The judge's own collections would be the p99.
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	turn := func() float64 {
+		runtime.GC()
 		steady(n, leadIn, new(sync.Map))
 		return steady(n, seconds, new(sync.Map))
 	}
@@ -125,7 +130,7 @@ func fill(n *harness.Node, puts int, key func(i int) int) {
 	harness.Parallel(4, puts/together, func(batch int) {
 		var txn pb.TxnRequest
 		for i := range together {
-			txn.Success = append(txn.Success, harness.Op(put(key(batch*together+i))))
+			txn.Success = append(txn.Success, harness.Op(put(key(batch*together+i), 1024)))
 		}
 		step.Must(harness.Eventually(patience, func() error { _, err := n.Ask(&txn); return err }))
 	})
