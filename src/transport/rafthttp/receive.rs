@@ -177,27 +177,43 @@ impl Inflow<'_> {
     pub(super) async fn copy(
         &mut self,
         rest: BytesMut,
-        mut file: Received,
+        file: Received,
     ) -> Result<(Received, u64), String> {
-        let (mut pending, mut bytes) = (rest, 0);
+        let write =
+            |mut file: Received, part: Bytes| blocking(move || file.write(&part).map(|()| file));
+        let mut bytes = rest.len() as u64;
+        let mut writing = write(file, rest.freeze());
         loop {
-            let data = self.next().await?;
-            pending.extend_from_slice(data.as_deref().unwrap_or_default());
-            if pending.len() >= WRITE_BYTES || data.is_none() {
-                let part = pending.split().freeze();
-                bytes += part.len() as u64;
-                file = blocking(move || file.write(&part).map(|()| file)).await?;
-            }
-            if data.is_none() {
-                return Ok((file, bytes));
+            // The next part comes while the one before it is written.
+            let part = self.part().await;
+            // Before any other error, so that the file is gone when the sender hears of that.
+            let file = writing.await?;
+            let part = part?;
+            let is_last = part.len() < WRITE_BYTES;
+            bytes += part.len() as u64;
+            writing = write(file, part);
+            if is_last {
+                return Ok((writing.await?, bytes));
             }
         }
     }
+
+    /// Enough for one write; less only at the end.
+    async fn part(&mut self) -> Result<Bytes, String> {
+        let mut part = BytesMut::with_capacity(2 * WRITE_BYTES);
+        while part.len() < WRITE_BYTES
+            && let Some(data) = self.next().await?
+        {
+            part.extend_from_slice(&data);
+        }
+        Ok(part.freeze())
+    }
 }
 
-pub(super) async fn blocking<T: Send + 'static>(
+/// The work begins at once.
+pub(super) fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, SnapError> + Send + 'static,
-) -> Result<T, String> {
-    let done = threads::blocking(work).await.map_err(|error| error.to_string())?;
-    done.map_err(|error| error.to_string())
+) -> impl Future<Output = Result<T, String>> {
+    let done = threads::blocking(work);
+    async { done.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string()) }
 }
