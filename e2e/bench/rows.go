@@ -98,6 +98,8 @@ func rowsOf(keys, kills int) []row {
 			goals: []goal{{"puts at 500/s " + besideIt, p99, 3, "puts at 500/s " + beforeIt},
 				{"reads at 500/s " + besideIt, p99, 3, "reads at 500/s " + beforeIt}, {afterIt, p99, 1.5, beforeIt}}},
 		{name: "overload: 500 callers on one core who put 32 KiB without end", clients: 500, total: 500, size: 32 << 10, own: writeFlood, asked: true},
+		{name: "overload: in 512 MB, 50 callers page through 1 GB and 4 ask for 100 MB", clients: 54, total: 1_000_000, own: confined, asked: true,
+			goals: []goal{{"", peakMemory, confinedBytes / mib, absolute}}},
 		{name: "overload: 1,000,000 watchers on 1,000 streams", clients: 1_000, total: 1_000_000, own: manyWatchers, asked: true,
 			goals: []goal{{"", peakMemory, 500e6 / mib, absolute}}},
 		{name: "overload: an event to the last of 10,000 watchers on 100 streams", clients: 100, total: 100, events: 10_000, own: fanOut, asked: true,
