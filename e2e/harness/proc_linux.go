@@ -5,6 +5,7 @@ import (
 	"os/exec"
 	"runtime"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 
@@ -18,6 +19,24 @@ var allCores = sync.OnceValue(func() (all unix.CPUSet) {
 	step.Must(unix.SchedGetaffinity(0, &all))
 	return all
 })
+
+func cores() (numbers []int) {
+	for all, core := allCores(), 0; len(numbers) < all.Count(); core++ {
+		if all.IsSet(core) {
+			numbers = append(numbers, core)
+		}
+	}
+	return numbers
+}
+
+// OffThatCore has a node, from its next start on, keep to the cores that OnOneCore leaves.
+func (n *Node) OffThatCore() {
+	var others []string
+	for _, core := range cores()[1:] {
+		others = append(others, strconv.Itoa(core))
+	}
+	n.Bin, n.Args = "taskset", append([]string{"--cpu-list", strings.Join(others, ","), n.Bin}, n.Args...)
+}
 
 // StartOnAllCores starts a command that is not held to one core, even if this process is.
 func StartOnAllCores(cmd *exec.Cmd) error {
@@ -34,11 +53,8 @@ func StartOnAllCores(cmd *exec.Cmd) error {
 // OnOneCore holds this process to one core while it does something. Programs that run already keep theirs.
 func OnOneCore(do func()) {
 	var one unix.CPUSet
-	all, core := allCores(), 0
-	for !all.IsSet(core) {
-		core++
-	}
-	one.Set(core)
+	all := allCores()
+	one.Set(cores()[0])
 	hold := func(cores *unix.CPUSet) {
 		for _, thread := range step.Get(os.ReadDir("/proc/self/task")) {
 			// It fails for one that has ended meanwhile.

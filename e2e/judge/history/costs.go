@@ -54,11 +54,11 @@ func steady(n *harness.Node, seconds float64, acknowledged *sync.Map) float64 {
 // latency measures puts with and without a recorder in turns. Its folder is in memory, for want of a second disk: on the
 // member's own, each sync of a piece holds up the log's. Each turn with one is compared with the turns
 // before and after it, since the machine's own speed drifts.
-func (j *judge) latency(server string) {
+func (j *judge) latency(members []*harness.Node) {
 	// A turn has one piece. What comes before it is not counted: a recorder that starts has to catch up.
 	const seconds, leadIn = 1, 0.4
-	members := harness.Started(harness.Opts{Bins: []string{server}})
 	defer harness.Discard(members)
+	step.Must(harness.StartAll(members, patience))
 	n, t := members[0], InFolder(j.Rusd)
 	t.place = step.Get(os.MkdirTemp("/dev/shm", "history-"))
 	defer os.RemoveAll(t.place)
@@ -66,19 +66,21 @@ func (j *judge) latency(server string) {
 	defer recorder.Kill()
 	// The judge's own collections would be the p99.
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
-	turn := func() float64 {
+	turn := func(busy *float64) float64 {
 		runtime.GC()
 		steady(n, leadIn, new(sync.Map))
+		defer func(before float64) { *busy += n.CPU() - before }(n.CPU())
 		return steady(n, seconds, new(sync.Map))
 	}
 	var with, without, cpu, ratios []float64
+	var busyWith, busyWithout float64
 	for round := range j.turns + 1 {
 		t.Reach(1, n)
 		before := recorder.CPU()
-		with = append(with, turn())
+		with = append(with, turn(&busyWith))
 		cpu = append(cpu, (recorder.CPU()-before)/(seconds+leadIn))
 		recorder.Term()
-		without = append(without, turn())
+		without = append(without, turn(&busyWithout))
 		if round > 0 {
 			ratios = append(ratios, with[round]/without[round-1], with[round]/without[round])
 		}
@@ -89,9 +91,22 @@ func (j *judge) latency(server string) {
 	slowdown, off := harness.Median(ratios), min(int(2*math.Sqrt(float64(j.turns))), j.turns-1)
 	fmt.Printf("     p99 %.2f ms with a recorder, %.2f without: %.3f times (between %.2f and %.2f); it takes %.1f%% of a core\n",
 		harness.Median(with), harness.Median(without), slowdown, ratios[j.turns-off], ratios[j.turns+off], 100*harness.Median(cpu))
+	fmt.Printf("     the member takes %.0f%% of a core, %.2f times as much as without\n", 100*busyWith/seconds/float64(j.turns+1), busyWith/busyWithout)
 	if slowdown > slowdownMax {
 		step.Failf("promised are %v times", slowdownMax)
 	}
+}
+
+// sharing has member, writers and recorder on the same cores.
+func (j *judge) sharing(server string) {
+	j.latency(harness.Cluster(harness.Opts{Bins: []string{server}}))
+}
+
+// apart holds writers and recorder to one core and the member to the others, for want of a second machine.
+func (j *judge) apart(server string) {
+	members := harness.Cluster(harness.Opts{Bins: []string{server}})
+	members[0].OffThatCore()
+	harness.OnOneCore(func() { j.latency(members) })
 }
 
 // age measures how old the oldest put gets that is not safe on the disk.

@@ -43,8 +43,9 @@ func run(f *harness.Flags) {
 	j.random = rand.New(rand.NewSource(*seed))
 	etcd := func(minor string) string { return harness.BuildEtcd(j.bin, minor) }
 	if *costs {
-		cases.Run("latency of etcd", func() { j.latency(etcd("3.7")) })
-		cases.Run("latency of rusd", func() { j.latency(f.Rusd) })
+		cases.Run("latency of etcd on cores of its own", func() { j.apart(etcd("3.7")) })
+		cases.Run("latency of etcd on shared cores", func() { j.sharing(etcd("3.7")) })
+		cases.Run("latency of rusd on shared cores", func() { j.sharing(f.Rusd) })
 		cases.Run("age", func() { j.age(etcd("3.7")) })
 		cases.Run("memory", j.memory)
 		cases.Run("save", j.saveTime)
