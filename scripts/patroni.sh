@@ -26,6 +26,7 @@ all_there
 
 dir=$(mktemp -d)
 pid=
+# shellcheck disable=SC2317 # The trap calls it.
 ends() {
   [ -z "$pid" ] || { kill -KILL "$pid"; wait; } 2>/dev/null
   # What is being killed may still write.
