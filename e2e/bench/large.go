@@ -42,7 +42,6 @@ func fillDisk(c *cluster, r row) (s sample) {
 		keys, s.Rate, s.RSS = all/share, float64(all/share-keys)/took*1000, c.peak()
 		line := restart(c, row{})
 		line.Row = fmt.Sprintf("– SIGKILL to first read, with 1/%d of the keys", share)
-		fmt.Printf("%d keys: %s\n", keys, line)
 		s.more, s.Disk = append(s.more, line), line.Disk
 		q := &pb.RangeRequest{Key: []byte(podsPrefix), RangeEnd: []byte{0}, Limit: pageKeys}
 		step.Must(isRange(ask[*pb.RangeResponse](c.nodes[0].Conn(), q), podName, 0, keys, pageKeys))

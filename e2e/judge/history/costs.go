@@ -29,9 +29,9 @@ const (
 	memoryMax     = 100 << 20
 )
 
-// put has so many bytes that no compression helps with.
-func put(key, bytes int) *pb.PutRequest {
-	value := make([]byte, bytes)
+// put has 1 KiB that no compression helps with.
+func put(key int) *pb.PutRequest {
+	value := make([]byte, 1024)
 	rand.Read(value)
 	return &pb.PutRequest{Key: fmt.Appendf(nil, "/registry/things/%08d", key), Value: value}
 }
@@ -40,7 +40,7 @@ func put(key, bytes int) *pb.PutRequest {
 func steady(n *harness.Node, seconds float64, acknowledged *sync.Map) float64 {
 	took, start := make([]float64, int(seconds*putsPerSecond)), time.Now()
 	harness.Parallel(200, len(took), func(i int) {
-		request := put(i, 1024)
+		request := put(i)
 		time.Sleep(time.Until(start.Add(time.Duration(i) * time.Second / putsPerSecond)))
 		sent := time.Now()
 		answer := step.Get(harness.Ask[*pb.PutResponse](n, request))
@@ -145,7 +145,7 @@ func fill(n *harness.Node, puts int, key func(i int) int) {
 	harness.Parallel(4, puts/together, func(batch int) {
 		var txn pb.TxnRequest
 		for i := range together {
-			txn.Success = append(txn.Success, harness.Op(put(key(batch*together+i), 1024)))
+			txn.Success = append(txn.Success, harness.Op(put(key(batch*together+i))))
 		}
 		step.Must(harness.Eventually(patience, func() error { _, err := n.Ask(&txn); return err }))
 	})
