@@ -5,11 +5,21 @@ use crate::base::clock::Clock;
 use crate::base::limits::{ACTOR_RESTART_WINDOW, ACTOR_RESTARTS_MAX};
 use crate::obs::metrics::metrics;
 use actix::{Actor, Addr, AsyncContext, Context, Handler, Message};
-use actix_rt::ArbiterHandle;
+use actix_rt::{Arbiter, ArbiterHandle};
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+/// Starts a thread for actors. They have timers there and no sockets, so that the thread sleeps on
+/// a futex: to wake one that polls costs more, twice for each put.
+pub fn thread() -> ArbiterHandle {
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_time().build();
+    match Arbiter::try_with_tokio_rt(runtime) {
+        Ok(arbiter) => arbiter.handle(),
+        Err(error) => fatal(&format!("failed to start a thread for actors: {error}")),
+    }
+}
 
 /// Runs a handler of an actor that owns durable state. A panic ends the process: restarting is the
 /// tested recovery path, going on with half-changed state is not.
@@ -233,8 +243,7 @@ mod tests {
         actix_rt::System::new().block_on(async {
             let fired = Arc::new(AtomicU64::new(0));
             let (lives, seen) = (AtomicU64::new(0), fired.clone());
-            let arbiter = actix_rt::Arbiter::new();
-            let address = supervise(&arbiter.handle(), Arc::new(SystemClock), move || Fragile {
+            let address = supervise(&thread(), Arc::new(SystemClock), move || Fragile {
                 life: lives.fetch_add(1, Ordering::Relaxed),
                 whole: false,
                 fired: seen.clone(),

@@ -41,7 +41,7 @@ use crate::transport::rafthttp::stores::Stores;
 use crate::transport::rafthttp::{self, Pool, Transport};
 use crate::transport::tls::Connector;
 use actix::{Actor, AsyncContext as _, Recipient};
-use actix_rt::{Arbiter, ArbiterHandle};
+use actix_rt::ArbiterHandle;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -115,7 +115,7 @@ pub async fn start(
     let (transport, sink) = base.connect(dir.snap(), &booted.remotes);
 
     // The two that mostly sleep share a thread.
-    let derived = Arbiter::new().handle();
+    let derived = rt::thread();
     let (leases, renewals) = (state.machine.lease_reader(), Arc::<Renewals>::default());
     let lease_keeper = base.lease_keeper(&derived, &leases, &renewals);
     let auth = base.auth(&state.machine, provider.clone())?;
@@ -143,7 +143,7 @@ pub async fn start(
         outvoted: Outvoted::of(dir.member()),
     };
     let (pace, store_shared) = (base.pace(), base.shared.clone());
-    let store = StoreActor::start_in_arbiter(&Arbiter::new().handle(), move |_| {
+    let store = StoreActor::start_in_arbiter(&rt::thread(), move |_| {
         StoreActor::new(state, store_shared, provider, pace, snapshots)
     });
     let store = store.recipient();
@@ -246,7 +246,7 @@ async fn raft(
     sink: Arc<Sink>,
 ) -> Result<Recipient<ToRaft>, String> {
     let (address, addressed) = oneshot::channel();
-    RaftActor::start_in_arbiter(&Arbiter::new().handle(), move |ctx| {
+    RaftActor::start_in_arbiter(&rt::thread(), move |ctx| {
         let raft = ctx.address().recipient();
         let lease_keeper = parts.lease_keeper.clone();
         parts.store.do_send(ToStore::Connect { raft: raft.clone(), lease_keeper });
@@ -335,7 +335,7 @@ impl Base<'_> {
         let passwords = Passwords::start(threads::count())
             .map_err(|error| format!("failed to start the threads that hash passwords: {error}"))?;
         let parts = (provider.clone(), self.clock.clone());
-        let actor = rt::supervise(&Arbiter::new().handle(), self.clock.clone(), move || {
+        let actor = rt::supervise(&rt::thread(), self.clock.clone(), move || {
             AuthActor::new(parts.0.clone(), passwords.clone(), parts.1.clone())
         });
         Ok(AuthHandle {
@@ -385,7 +385,7 @@ impl Base<'_> {
 
     fn disk_keeper(&self, dir: PathBuf, spare: Arc<Spare>) {
         let shared = self.shared.clone();
-        rt::supervise(&Arbiter::new().handle(), self.clock.clone(), move || {
+        rt::supervise(&rt::thread(), self.clock.clone(), move || {
             DiskKeeper::new(dir.clone(), spare.clone(), shared.clone())
         });
     }
@@ -403,7 +403,7 @@ impl Base<'_> {
         let (table, reader, store) = (Arc::default(), self.reader.clone(), store.clone());
         let backlog = Backlog::new(budget::Parts::of(self.config.memory_limit).events);
         let of_hub = backlog.clone();
-        let hub = rt::supervise(&Arbiter::new().handle(), self.clock.clone(), move || {
+        let hub = rt::supervise(&rt::thread(), self.clock.clone(), move || {
             WatchHub::new(Arc::clone(&table), reader.clone(), store.clone(), of_hub.clone())
         });
         WatchHandle::new(hub, backlog)
