@@ -110,7 +110,6 @@ pub struct Checkpoint {
     current: Option<Current>,
     /// One for each replacement whose file before is still read, or not yet freed.
     retired: Vec<Retired>,
-    expected_bytes: u64,
 }
 
 /// A state that is on the disk and that no meta page names yet.
@@ -142,7 +141,7 @@ impl Prepared {
 impl Checkpoint {
     /// Of the directory `dir`, which has no database file.
     pub fn none(dir: &Path) -> Checkpoint {
-        Checkpoint { dir: dir.to_owned(), current: None, retired: Vec::new(), expected_bytes: 0 }
+        Checkpoint { dir: dir.to_owned(), current: None, retired: Vec::new() }
     }
 
     /// Of the directory `dir`, whose database file is `file`, locked, and perhaps the last level of
@@ -172,25 +171,26 @@ impl Checkpoint {
         pages * PAGE_BYTES as u64
     }
 
-    /// The next growth has about so many bytes of new rows: the more, the larger its parts.
-    pub fn expect(&mut self, bytes: u64) {
-        self.expected_bytes = bytes;
-    }
-
     fn path(&self) -> PathBuf {
         self.dir.join("db")
     }
 
     /// Writes what makes the file one of the engine's rows as they are, where nothing that is in
-    /// use stands.
-    pub fn prepare(&mut self, engine: &Engine, way: Way, pace: Pace<'_>) -> Result<Prepared> {
+    /// use stands. The more bytes of new rows are `expected`, the larger the parts of a growth.
+    pub fn prepare(
+        &mut self,
+        engine: &Engine,
+        way: Way,
+        expected: u64,
+        pace: Pace<'_>,
+    ) -> Result<Prepared> {
         let view = engine.view_for_last_level()?;
         let index = view.consistent_index();
         match self.current.as_mut().filter(|_| way == Way::Grow) {
             Some(current) if current.can_grow() => {
                 // IMPORTANT: before the first page, which changes the file's size and time.
                 engine.writing_origin(fingerprint::state(&current.file)?)?;
-                current.grow(&view, self.expected_bytes, pace)
+                current.grow(&view, expected, pace)
             }
             _ => self.prepare_other(view, index, pace),
         }

@@ -441,8 +441,8 @@ impl Worker {
         let mut rest = self.pace();
         let mut pace = || !paced || rest();
         let engine = self.parts.engine.now();
-        self.parts.checkpoint.expect(self.parts.shared.checkpoint_lag());
-        let prepared = match self.parts.checkpoint.prepare(&engine, way, &mut pace) {
+        let lag = self.parts.shared.checkpoint_lag();
+        let prepared = match self.parts.checkpoint.prepare(&engine, way, lag, &mut pace) {
             Err(error @ CheckpointError::CannotGrow(_)) => {
                 tracing::debug!(%error, "replacing etcd's database file");
                 // From now on the next one is a replacement, and waits until the budget allows it.

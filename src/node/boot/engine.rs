@@ -134,7 +134,7 @@ pub(super) fn open_checkpoint(dir: &mut DataDir, engine: &Engine) -> Result<Chec
     }
     let mut checkpoint = Checkpoint::none(&snap);
     let written = checkpoint
-        .prepare(engine, Way::Replace, &mut || true)
+        .prepare(engine, Way::Replace, 0, &mut || true)
         .and_then(|prepared| checkpoint.publish(prepared, engine));
     if let Err(error) = written {
         tracing::error!(%error, "failed to write the first checkpoint; it is tried again");
@@ -169,7 +169,7 @@ pub(super) fn defragment_if_worth_it(
     }
     tracing::info!("current-db-size-bytes" = size, "defragmenting");
     let written = checkpoint
-        .prepare(engine, Way::Replace, &mut || true)
+        .prepare(engine, Way::Replace, 0, &mut || true)
         .and_then(|prepared| checkpoint.publish(prepared, engine));
     if let Err(error) = written {
         tracing::warn!(%error, "failed to defragment");

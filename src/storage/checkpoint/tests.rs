@@ -42,10 +42,10 @@ impl World {
     }
 
     fn write(&self, checkpoint: &mut Checkpoint, way: Way) -> Result<u64> {
-        let mut prepared = checkpoint.prepare(&self.engine, way, &mut || true);
+        let mut prepared = checkpoint.prepare(&self.engine, way, 0, &mut || true);
         if let Err(CheckpointError::CannotGrow(_)) = prepared {
             assert!(way == Way::Grow && checkpoint.growth_bytes().is_none());
-            prepared = checkpoint.prepare(&self.engine, Way::Replace, &mut || true);
+            prepared = checkpoint.prepare(&self.engine, Way::Replace, 0, &mut || true);
         }
         let prepared = prepared?;
         assert_eq!(prepared.index(), self.index);
@@ -148,7 +148,7 @@ fn a_growth_costs_what_changed_and_the_file_is_whole_each_time() {
         for _ in 0..2 {
             world.put(6_000 + world.index, 5);
             let before = (checkpoint.index().unwrap(), world.read().1);
-            checkpoint.prepare(&world.engine, way, &mut || true).unwrap();
+            checkpoint.prepare(&world.engine, way, 0, &mut || true).unwrap();
             assert_eq!(world.read(), before);
             world.write(&mut checkpoint, way).unwrap();
             assert_eq!(world.read(), (world.index, before.1 + 1));
@@ -193,7 +193,7 @@ fn what_a_compaction_took_out_leaves_with_the_next_growth() {
         let left = 80 - 20 * round as usize;
         assert_eq!((rows(&world), world.engine.removed_rows()), (left, 20));
         // One state of the file never came: the next is made without the same rows.
-        checkpoint.prepare(&world.engine, Way::Grow, &mut || true).unwrap();
+        checkpoint.prepare(&world.engine, Way::Grow, 0, &mut || true).unwrap();
         assert_eq!((rows(&world), world.read().1), (left, left + 20));
         let way = if round == 2 { Way::Replace } else { Way::Grow };
         world.write(&mut checkpoint, way).unwrap();
@@ -266,10 +266,10 @@ fn what_was_not_published_does_not_count() {
     world.write(&mut checkpoint, Way::Replace).unwrap();
     for way in [Way::Grow, Way::Replace] {
         world.put(700, 5);
-        checkpoint.prepare(&world.engine, way, &mut || true).unwrap();
+        checkpoint.prepare(&world.engine, way, 0, &mut || true).unwrap();
         assert_eq!(world.read(), (600, 600));
         if way == Way::Replace {
-            let stopped = checkpoint.prepare(&world.engine, way, &mut || false);
+            let stopped = checkpoint.prepare(&world.engine, way, 0, &mut || false);
             assert!(matches!(stopped, Err(CheckpointError::Stopped)));
         }
         assert_eq!(world.read(), (600, 600));

@@ -90,7 +90,7 @@ fn history(index: u64, size: u64) -> Vec<Change> {
 
 /// Writes the engine's last level.
 fn settle(engine: &Engine, checkpoint: &mut Checkpoint) {
-    let prepared = checkpoint.prepare(engine, Way::Grow, &mut || true).unwrap();
+    let prepared = checkpoint.prepare(engine, Way::Grow, 0, &mut || true).unwrap();
     checkpoint.publish(prepared, engine).unwrap();
 }
 
