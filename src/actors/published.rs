@@ -249,6 +249,11 @@ impl Published {
             .send_if_modified(|compacted| std::mem::replace(compacted, revision) != revision);
     }
 
+    /// The revision of the newest compaction whose rows are gone.
+    pub fn compacted(&self) -> i64 {
+        *self.compacted.borrow()
+    }
+
     /// Waits until the rows are gone that a compaction at `revision` removes, however long.
     pub async fn wait_compacted(&self, revision: i64) {
         let mut compacted = self.compacted.subscribe();

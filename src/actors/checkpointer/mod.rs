@@ -321,6 +321,7 @@ impl Worker {
             self.parts.checkpoint.free_replaced(&mut pace);
             let engine = self.parts.engine.now();
             let is_awaited = !self.shrink.is_empty() || !engine.may_remove() || self.slows_writes();
+            self.rest.note_compacted(self.parts.shared.compacted());
             if !self.rest.is_over(now, log_bytes, is_awaited) {
                 continue;
             }

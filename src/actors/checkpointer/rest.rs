@@ -28,6 +28,9 @@ pub struct Rest {
     began_at_log_bytes: u64,
     /// When much was last written.
     busy_at: Instant,
+    /// The newest compaction that has ended, as of the last look.
+    compacted: i64,
+    is_next_short: bool,
 }
 
 impl Rest {
@@ -40,6 +43,8 @@ impl Rest {
             log_bytes: 0,
             began_at_log_bytes: 0,
             busy_at: now,
+            compacted: 0,
+            is_next_short: false,
         }
     }
 
@@ -47,9 +52,19 @@ impl Rest {
     pub fn begin(&mut self, now: Instant, took: Duration, bytes: u64) {
         let rest = took * REST_FACTOR;
         let short = rest.min(REST_AFTER_SMALL_MAX);
-        self.until = now + if bytes <= SMALL_BYTES { short } else { rest };
+        let is_short = std::mem::take(&mut self.is_next_short) || bytes <= SMALL_BYTES;
+        self.until = now + if is_short { short } else { rest };
         self.until_if_quiet = now + short;
         self.began_at_log_bytes = self.log_bytes;
+    }
+
+    /// When a compaction has ended, this rest and the next are short. Its pages are used again from
+    /// the third checkpoint on: what is written until then makes the file longer for good.
+    pub fn note_compacted(&mut self, revision: i64) {
+        if revision > self.compacted {
+            (self.compacted, self.until, self.is_next_short) =
+                (revision, self.until_if_quiet, true);
+        }
     }
 
     /// Begins one that lasts so long whatever happens.
@@ -108,6 +123,22 @@ mod tests {
         assert!(rest.is_over(start + 900 * MS, LARGE + REST_LOG_BYTES_MAX, false));
         rest.insist(start, 10_000 * MS);
         assert!(!rest.is_over(start + 900 * MS, 3 * LARGE, false), "an error comes before it");
+    }
+
+    #[test]
+    fn two_rests_are_short_after_a_compaction() {
+        let start = Instant::now();
+        let (mut rest, mut log_bytes) = (Rest::new(start), 0);
+        let short = [0, 5, 5, 5].map(|compacted| {
+            rest.begin(start, 1_000 * MS, LARGE);
+            rest.note_compacted(compacted);
+            log_bytes += 2 * QUIET_LOG_BYTES;
+            rest.is_over(start + REST_AFTER_SMALL_MAX, log_bytes, false)
+        });
+        assert_eq!(short, [false, true, true, false]);
+        rest.insist(start, 10_000 * MS);
+        rest.note_compacted(6);
+        assert!(!rest.is_over(start + 9_999 * MS, log_bytes, false), "an error comes before it");
     }
 
     #[test]
