@@ -170,13 +170,13 @@ pub async fn start(
         engine: engine.clone(),
         reader: base.reader.clone(),
         dir: dir.snap(),
-        install: boot::installer(config, dir, entries, base.shared.clone()),
         snaps_kept: config.max_snapshots,
         raft: raft.clone(),
         shared: base.shared.clone(),
         clock: base.clock.clone(),
     };
-    let checkpointing = checkpointer::start(checkpointer.clone(), checkpointing)
+    let install = boot::installer(config, dir, entries, base.shared.clone());
+    let checkpointing = checkpointer::start(checkpointer.clone(), checkpointing, install)
         .map_err(|error| format!("failed to start the checkpointer: {error}"))?;
 
     let serving = Arc::new(watch::Sender::new(true));

@@ -12,6 +12,7 @@
 
 mod budget;
 mod index;
+mod installer;
 mod rest;
 mod scrub;
 mod trigger;
@@ -36,6 +37,7 @@ use crate::storage::wal::Released;
 use actix::Recipient;
 use budget::Budget;
 use index::IndexSaver;
+use installer::Installer;
 use parking_lot::{Condvar, Mutex};
 use rest::Rest;
 use scrub::Scrubber;
@@ -213,7 +215,6 @@ pub struct Parts {
     pub checkpoint: Checkpoint,
     pub engine: Current,
     pub reader: Reader,
-    pub install: Install,
     /// `member/snap`.
     pub dir: PathBuf,
     /// Snapshot files that stay; 0: all.
@@ -239,12 +240,17 @@ impl Running {
     }
 }
 
-pub fn start(handle: CheckpointerHandle, parts: Parts) -> std::io::Result<Running> {
+pub fn start(
+    handle: CheckpointerHandle,
+    parts: Parts,
+    install: Install,
+) -> std::io::Result<Running> {
     let now = parts.clock.now();
     let (budget, index) = (Budget::new(now), IndexSaver::new(parts.reader.clone(), now));
     let worker = Worker {
         handle: handle.clone(),
         parts,
+        installer: Installer::start(install)?,
         budget,
         index,
         snaps: VecDeque::new(),
@@ -264,6 +270,7 @@ pub fn start(handle: CheckpointerHandle, parts: Parts) -> std::io::Result<Runnin
 struct Worker {
     handle: CheckpointerHandle,
     parts: Parts,
+    installer: Installer,
     budget: Budget,
     index: IndexSaver,
     /// Snapshots that are wanted and not yet written, in order.
@@ -296,7 +303,7 @@ impl Worker {
                 self.snaps.clear();
                 self.hurry = false;
                 self.handle.0.snapping.store(0, Ordering::Release);
-                self.install(&replacement, &store);
+                self.install(replacement, &store);
             } else {
                 self.snaps.extend(mail.snaps);
                 self.hurry |= mail.hurry;
@@ -337,15 +344,17 @@ impl Worker {
         }
     }
 
-    fn install(&mut self, replacement: &Replacement, store: &Recipient<ToStore>) {
-        let fresh = match ((self.parts.install)(replacement), replacement) {
+    fn install(&mut self, replacement: Replacement, store: &Recipient<ToStore>) {
+        let snapshot = match replacement {
+            Replacement::Snapshot(index) => Some(index),
+            Replacement::Store(..) => None,
+        };
+        let fresh = match (self.installer.install(replacement), snapshot) {
             (Ok(fresh), _) => fresh,
-            (Err(error), Replacement::Snapshot(index)) => {
+            (Err(error), Some(index)) => {
                 rt::fatal(&format!("failed to install the snapshot at index {index}: {error}"))
             }
-            (Err(error), Replacement::Store(..)) => {
-                return store.do_send(ToStore::NotExchanged(error));
-            }
+            (Err(error), None) => return store.do_send(ToStore::NotExchanged(error)),
         };
         let Fresh { checkpoint, engine, machine } = fresh;
         self.parts.checkpoint = checkpoint;

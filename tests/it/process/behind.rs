@@ -134,6 +134,19 @@ async fn behind_member_has_everything_that_the_others_have() {
 }
 
 #[tokio::test]
+async fn behind_member_is_not_left_with_threads_that_give_way_to_all_others() {
+    let (mut members, _, behind) = one_behind().await;
+    members[behind].start(BRIEF);
+    members[behind].logged(APPLIED).await;
+    let threads = members[behind].threads();
+    assert!(threads.iter().any(|(name, _)| name == "store-writer"), "{threads:?}");
+    let usual = rustix::process::getpriority_process(None).unwrap();
+    let is_in_no_hurry = |name: &str| ["checkpointer", "password"].contains(&name);
+    let low = threads.iter().filter(|(name, nice)| *nice != usual && !is_in_no_hurry(name));
+    assert_eq!(low.count(), 0, "{threads:?}");
+}
+
+#[tokio::test]
 async fn behind_member_that_was_asleep_tells_its_watchers_everything() {
     let mut members = start(self::members(3, FLAGS), BRIEF).await;
     let [at, behind, third] = roles(&members).await;

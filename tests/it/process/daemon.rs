@@ -310,6 +310,18 @@ impl Member {
         kill_process(Pid::from_child(process), signal).unwrap();
     }
 
+    /// Name and nice value of each thread.
+    pub fn threads(&self) -> Vec<(String, i32)> {
+        let tasks = format!("/proc/{}/task", self.process.as_ref().expect("runs").id());
+        let threads = std::fs::read_dir(tasks).unwrap().filter_map(|task| {
+            // It may have ended.
+            let stat = std::fs::read_to_string(task.ok()?.path().join("stat")).ok()?;
+            let (name, fields) = stat.split_once('(').unwrap().1.rsplit_once(") ").unwrap();
+            Some((name.to_owned(), fields.split(' ').nth(16).unwrap().parse().unwrap()))
+        });
+        threads.collect()
+    }
+
     /// SIGKILL, and the end of it.
     pub fn kill(&mut self) {
         let mut process = self.process.take().expect("runs");

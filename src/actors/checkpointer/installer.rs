@@ -1,0 +1,48 @@
+//! The thread that puts another database in the place of the member's. It is not the
+//! checkpointer's own, which gives way to all others: the member waits for this work, and the
+//! threads of the new engine would keep that low priority for good.
+
+use super::{Fresh, Install, Replacement};
+use crate::actors::rt;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread::JoinHandle;
+
+/// When it goes, the thread has ended.
+pub(super) struct Installer {
+    /// At most one is on its way.
+    asks: Option<Sender<Replacement>>,
+    answers: Receiver<Result<Fresh, String>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Installer {
+    /// The thread has the priority of the one that calls this.
+    pub(super) fn start(mut install: Install) -> std::io::Result<Installer> {
+        let ((asks, asked), (answer, answers)) = (channel(), channel());
+        let thread = std::thread::Builder::new().name("installer".into()).spawn(move || {
+            for replacement in asked {
+                let fresh = rt::or_abort("installer", || install(&replacement));
+                // Who has asked waits.
+                let _ = answer.send(fresh);
+            }
+        })?;
+        Ok(Installer { asks: Some(asks), answers, thread: Some(thread) })
+    }
+
+    /// Waits until it is done.
+    pub(super) fn install(&self, replacement: Replacement) -> Result<Fresh, String> {
+        if let Some(asks) = &self.asks {
+            // If nobody takes it, nobody answers.
+            let _ = asks.send(replacement);
+        }
+        self.answers.recv().map_err(|error| error.to_string())?
+    }
+}
+
+impl Drop for Installer {
+    fn drop(&mut self) {
+        self.asks = None;
+        // A panic there has ended the process.
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
