@@ -5,11 +5,11 @@
 //! passes over the same view: one that writes into nothing and makes the plan, one that writes.
 //! Why not a temporary file: see docs/decisions/snapshot-in-two-passes.md.
 
-use super::bbolt::{Plan, WriteError, Writer};
+use super::bbolt::{PAGE_BYTES, Plan, WriteError, Writer};
 use super::engine::{Rows, View};
 use crate::mvcc::BUCKETS;
 use crate::mvcc::backend::BackendError;
-use bytes::Bytes;
+use bytes::{BufMut as _, Bytes, BytesMut, buf};
 
 /// Rows of the first pass that one slice looks at.
 const SIZING_ROWS: usize = 65_536;
@@ -111,10 +111,9 @@ pub struct StoreImage {
     sizing: Option<Pass<std::io::Sink>>,
     plan: Option<Plan>,
     /// The second pass, until the last page is written.
-    pass: Option<Pass<Vec<u8>>>,
-    /// Bytes made and not read: `made[taken..]`.
-    made: Vec<u8>,
-    taken: usize,
+    pass: Option<Pass<buf::Writer<BytesMut>>>,
+    /// What that has left.
+    rest: BytesMut,
     left: u64,
 }
 
@@ -123,7 +122,7 @@ impl StoreImage {
     pub fn new(view: View) -> StoreImage {
         let txid = view.consistent_index();
         let sizing = Some(Pass::new(view, Writer::planning()));
-        StoreImage { txid, sizing, plan: None, pass: None, made: Vec::new(), taken: 0, left: 0 }
+        StoreImage { txid, sizing, plan: None, pass: None, rest: BytesMut::new(), left: 0 }
     }
 
     /// Looks at `rows` more rows of the first pass.
@@ -135,8 +134,8 @@ impl StoreImage {
         for _ in 0..rows {
             if !sizing.step()? {
                 let (plan, _) = sizing.writer.finish()?;
-                self.pass = Some(Pass::new(sizing.view, Writer::new(Vec::new())));
-                self.made = plan.meta_pages(self.txid);
+                let metas = BytesMut::from(&plan.meta_pages(self.txid)[..]);
+                self.pass = Some(Pass::new(sizing.view, Writer::new(metas.writer())));
                 self.left = plan.file_bytes();
                 self.plan = Some(plan);
                 return Ok(Some(self.left));
@@ -147,33 +146,33 @@ impl StoreImage {
     }
 
     fn next(&mut self, bytes: usize) -> Result<Bytes, ImageError> {
-        while self.made.len() - self.taken < bytes && self.make()? {}
-        let end = self.made.len().min(self.taken + bytes);
-        let read = Bytes::copy_from_slice(&self.made[self.taken..end]);
-        self.taken = end;
+        if let Some(lacking) = bytes.checked_sub(self.made().len()) {
+            // Pages are made whole, and one may bring a branch with it.
+            self.made().reserve(lacking + 2 * PAGE_BYTES);
+        }
+        while self.made().len() < bytes && self.make()? {}
+        let made = self.made();
+        let read = made.split_to(bytes.min(made.len())).freeze();
         self.left -= read.len() as u64;
         Ok(read)
+    }
+
+    /// Bytes that are made and not read.
+    fn made(&mut self) -> &mut BytesMut {
+        self.pass.as_mut().map_or(&mut self.rest, |pass| pass.writer.out().get_mut())
     }
 
     /// Makes more of the file; false at its end.
     fn make(&mut self) -> Result<bool, ImageError> {
         let Some(pass) = &mut self.pass else { return Ok(false) };
-        let more = pass.step()?;
-        if more && pass.writer.out().is_empty() {
-            return Ok(true);
-        }
-        self.made.drain(..self.taken);
-        self.taken = 0;
-        if more {
-            self.made.append(pass.writer.out());
-            return Ok(true);
-        }
-        if let Some(pass) = self.pass.take() {
-            let (found, mut rest) = pass.writer.finish()?;
+        if !pass.step()?
+            && let Some(pass) = self.pass.take()
+        {
+            let (found, rest) = pass.writer.finish()?;
             if let Some(plan) = self.plan.as_ref().filter(|plan| **plan != found) {
                 return Err(ImageError::Unplanned { planned: plan.pages, found: found.pages });
             }
-            self.made.append(&mut rest);
+            self.rest = rest.into_inner();
         }
         Ok(true)
     }
@@ -274,7 +273,8 @@ mod tests {
 
     fn file_after(mut image: StoreImage, begun: Bytes) -> (Bytes, Buckets) {
         image.left += begun.len() as u64;
-        image.taken -= begun.len();
+        let made = image.made();
+        *made = BytesMut::from(&[&begun[..], made].concat()[..]);
         file(image, 1_000)
     }
 
