@@ -62,6 +62,10 @@ pub type TryVisit<'a> = dyn FnMut(&[u8], &Bytes) -> Result<ControlFlow<()>, Back
 /// Ordered rows in buckets.
 pub trait RowReader: Send + Sync + 'static {
     fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, BackendError>;
+    /// The rows of these keys of bucket Key, which ascend.
+    fn revisions(&self, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, BackendError> {
+        keys.iter().map(|key| self.get(Bucket::Key, key)).collect()
+    }
     /// Rows with `from <= key < to` in key order; `to` of `None` is the end of the bucket. The rows
     /// seen are those of one moment. Who keeps a value of a whole bucket copies it: it may hold a
     /// page.

@@ -58,7 +58,10 @@ impl Contents {
 
 /// The row of a version, which must be there.
 pub(crate) fn row_at(rows: &dyn RowReader, revision: Revision) -> Result<Bytes, BackendError> {
-    rows.get(Bucket::Key, &revision_key(revision))?.ok_or_else(|| {
-        BackendError(format!("no row for revision {}/{}", revision.main, revision.sub))
-    })
+    rows.get(Bucket::Key, &revision_key(revision))?.ok_or_else(|| no_row(revision))
+}
+
+/// The index names a row that the engine lacks.
+pub(crate) fn no_row(revision: Revision) -> BackendError {
+    BackendError(format!("no row for revision {}/{}", revision.main, revision.sub))
 }

@@ -3,7 +3,7 @@
 
 use crate::base::ids::Revision;
 use crate::mvcc::backend::{BackendError, Bucket, RowReader};
-use crate::mvcc::contents::{Contents, row_at};
+use crate::mvcc::contents::{Contents, no_row};
 use crate::mvcc::older::KeyVersion;
 use crate::mvcc::row::{Change, revision_key};
 use bytes::Bytes;
@@ -45,21 +45,33 @@ impl Contents {
         let is_cached = all <= CACHED_ROWS_MAX || !cold.is_empty() && self.cache.has_room();
         let is_near =
             |a: &(Revision, usize), b: &(Revision, usize)| b.0.main - a.0.main <= PASS_GAP_MAX;
-        for near in cold.chunk_by(is_near) {
-            if near.len() >= PASS_ROWS_MIN {
-                read_pass(from, near, &mut rows)?;
-            }
-            for (revision, at) in near {
-                if rows[*at].is_empty() {
-                    rows[*at] = row_at(from, *revision)?;
-                }
-                if is_cached {
-                    self.cache.take(*revision, &rows[*at]);
-                }
-            }
+        for near in cold.chunk_by(is_near).filter(|near| near.len() >= PASS_ROWS_MIN) {
+            read_pass(from, near, &mut rows)?;
+        }
+        read_others(from, &cold, &mut rows)?;
+        if is_cached {
+            cold.iter().for_each(|(revision, at)| self.cache.take(*revision, &rows[*at]));
         }
         Ok(rows)
     }
+}
+
+/// Reads the rows that are still missing, in revision order.
+fn read_others(
+    from: &dyn RowReader,
+    cold: &[(Revision, usize)],
+    rows: &mut [Bytes],
+) -> Result<(), BackendError> {
+    let missing = cold.iter().filter(|(_, at)| rows[*at].is_empty());
+    let missing: Vec<_> = missing.map(|row| (revision_key(row.0), row)).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let keys: Vec<&[u8]> = missing.iter().map(|(key, _)| &key[..]).collect();
+    for ((_, (revision, at)), row) in missing.iter().zip(from.revisions(&keys)?) {
+        rows[*at] = row.ok_or_else(|| no_row(*revision))?;
+    }
+    Ok(())
 }
 
 /// Reads rows that lie near each other, in revision order. Leaves out some if there is much between

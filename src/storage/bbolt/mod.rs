@@ -18,6 +18,7 @@
 
 mod branches;
 mod check;
+mod foresight;
 #[cfg(test)]
 mod fuzz;
 mod grow;
@@ -32,6 +33,7 @@ mod tree;
 mod writer;
 
 pub use check::Totals;
+pub use foresight::Foresight;
 pub use grow::{Disk, GrowError, Grower, Growth, Pin, Pins, Settled};
 pub use page::Meta;
 pub use reader::{Bucket, Cursor, Db, Direction, Item, Walk};

@@ -361,6 +361,13 @@ impl RowsPage {
         low
     }
 
+    /// The element of a branch whose page may have `key`: it begins at or before it.
+    pub(super) fn holder(&self, key: &[u8]) -> usize {
+        let below = self.below(key);
+        let is_exact = below < self.count && self.key_bytes(below) == key;
+        if is_exact { below } else { below.saturating_sub(1) }
+    }
+
     /// A branch's page below.
     pub(super) fn child(&self, i: usize) -> u64 {
         u64_at(&self.bytes, HEADER_BYTES + i * ELEMENT_BYTES + 8)

@@ -128,7 +128,12 @@ impl<S: Source> Db<S> {
     }
 
     /// Reads a page of a tree.
-    fn rows(&self, page: u64, seen: &mut Seen, ahead: &mut ReadAhead) -> Result<RowsPage> {
+    pub(super) fn rows(
+        &self,
+        page: u64,
+        seen: &mut Seen,
+        ahead: &mut ReadAhead,
+    ) -> Result<RowsPage> {
         // Who marks pages wants to know of all that belong to one.
         let branches = self.branches.as_ref().filter(|_| seen.careless);
         if let Some(node) = branches.and_then(|branches| branches.get(page)) {
@@ -443,14 +448,11 @@ impl Cursor {
     fn seek<S: Source>(&mut self, db: &Db<S>, from: &[u8]) -> Result<()> {
         self.begin(db)?;
         while let Some(frame) = self.frames.last_mut() {
-            let below = frame.node.below(from);
             if frame.node.is_leaf() {
-                frame.done = below;
+                frame.done = frame.node.below(from);
                 break;
             }
-            // The page that may have the key begins at or before it.
-            let exact = below < frame.node.count() && frame.node.key_bytes(below) == from;
-            let at = if exact { below } else { below.saturating_sub(1) };
+            let at = frame.node.holder(from);
             frame.done = at + 1;
             let high = match at + 1 < frame.node.count() {
                 true => Some(frame.node.key(at + 1)),

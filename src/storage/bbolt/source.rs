@@ -1,7 +1,11 @@
 //! Where a file's bytes come from, and how many of them are asked for at a time.
 
 use bytes::Bytes;
+use rustix::fs::{Advice, fadvise};
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use std::fs::File;
+use std::io::IoSliceMut;
+use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
@@ -21,6 +25,12 @@ pub trait Source {
     fn is_empty(&self) -> std::io::Result<bool> {
         self.len().map(|len| len == 0)
     }
+    /// Whether a read at `offset` is known to have to wait for a disk.
+    fn would_wait(&self, _offset: u64) -> bool {
+        false
+    }
+    /// So many bytes at `offset` will be read soon.
+    fn announce(&self, _offset: u64, _bytes: u64) {}
 }
 
 impl Source for File {
@@ -30,6 +40,16 @@ impl Source for File {
 
     fn len(&self) -> std::io::Result<u64> {
         Ok(self.metadata()?.len())
+    }
+
+    fn would_wait(&self, offset: u64) -> bool {
+        let read = preadv2(self, &mut [IoSliceMut::new(&mut [0])], offset, ReadWriteFlags::NOWAIT);
+        read == Err(Errno::AGAIN)
+    }
+
+    fn announce(&self, offset: u64, bytes: u64) {
+        // If the system refuses, they are read when they are needed.
+        let _ = fadvise(self, offset, NonZeroU64::new(bytes), Advice::WillNeed);
     }
 }
 
@@ -41,6 +61,14 @@ impl<S: Source> Source for &S {
     fn len(&self) -> std::io::Result<u64> {
         (*self).len()
     }
+
+    fn would_wait(&self, offset: u64) -> bool {
+        (*self).would_wait(offset)
+    }
+
+    fn announce(&self, offset: u64, bytes: u64) {
+        (*self).announce(offset, bytes);
+    }
 }
 
 impl<S: Source> Source for Arc<S> {
@@ -50,6 +78,14 @@ impl<S: Source> Source for Arc<S> {
 
     fn len(&self) -> std::io::Result<u64> {
         self.as_ref().len()
+    }
+
+    fn would_wait(&self, offset: u64) -> bool {
+        self.as_ref().would_wait(offset)
+    }
+
+    fn announce(&self, offset: u64, bytes: u64) {
+        self.as_ref().announce(offset, bytes);
     }
 }
 

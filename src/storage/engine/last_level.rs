@@ -4,7 +4,7 @@
 use super::row_key;
 use crate::base::failpoint;
 use crate::mvcc::backend::{BackendError, Bucket};
-use crate::storage::bbolt::{self, Cursor, Db, Item, Pin, Pins};
+use crate::storage::bbolt::{self, Cursor, Db, Foresight, Item, Pin, Pins};
 use bytes::Bytes;
 use std::fs::File;
 use std::io::ErrorKind;
@@ -63,6 +63,12 @@ impl LastLevel {
         let Some(mut rows) = self.rows(key)? else { return Ok(None) };
         let found = self.next(&mut rows)?;
         Ok(found.filter(|(found, _)| found == key).map(|(_, value)| own(value)))
+    }
+
+    /// None if the pages of these revisions, which ascend, seem to be in memory.
+    pub(super) fn foresight(&self, keys: &[&[u8]]) -> Option<Foresight<'_, Arc<File>>> {
+        let covered = keys.partition_point(|key| self.covers(key));
+        Foresight::of(&self.db, self.keys.as_ref()?, &keys[..covered])
     }
 
     /// Where the rows from `from` on begin, if there are any.

@@ -485,6 +485,11 @@ impl RowReader for Engine {
         self.view_now().get(bucket, key)
     }
 
+    fn revisions(&self, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, BackendError> {
+        self.failure().map_or(Ok(()), Err)?;
+        self.view_now().revisions(keys)
+    }
+
     fn scan(
         &self,
         bucket: Bucket,

@@ -166,6 +166,26 @@ fn reads_its_writes_and_reopens() {
 }
 
 #[test]
+fn many_revisions_at_once_are_what_they_are_one_by_one_also_from_a_file_that_is_not_in_memory() {
+    let tmp = tempfile::tempdir().unwrap();
+    let engine = open(&tmp.path().join("fjall")).engine;
+    let (mut model, mut checkpoint) = (Model::new(), Checkpoint::none(tmp.path()));
+    for i in 1..=1_000 {
+        engine.submit(batch(i, compacted(i, 3_000)));
+        advance(&mut model, compacted(i, 3_000));
+        if i == 900 {
+            settle(&engine, &mut checkpoint);
+        }
+    }
+    let file = std::fs::File::open(tmp.path().join("db")).unwrap();
+    rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+    let keys: Vec<_> = (0..1_010).step_by(7).map(revision).collect();
+    let found = engine.revisions(&keys.iter().map(Vec::as_slice).collect::<Vec<_>>()).unwrap();
+    let expected = keys.into_iter().map(|key| model.get(&(Bucket::Key, key)).cloned());
+    assert!(found.into_iter().eq(expected.map(|row| row.map(Bytes::from))));
+}
+
+#[test]
 fn ranges_and_breaks() {
     let tmp = tempfile::tempdir().unwrap();
     let engine = open(&tmp.path().join("fjall")).engine;
