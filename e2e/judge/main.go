@@ -33,6 +33,7 @@ import (
 	"rusd/e2e/judge/mixed"
 	"rusd/e2e/judge/offline"
 	"rusd/e2e/judge/ports"
+	"rusd/e2e/judge/shares"
 	"rusd/e2e/judge/snapshot"
 	"rusd/e2e/judge/soak"
 	"rusd/e2e/judge/upgrade"
@@ -69,6 +70,7 @@ var commands = []harness.Command{
 	mixed.Command,
 	offline.Command,
 	ports.Command,
+	shares.Command,
 	snapshot.Command,
 	soak.Command,
 	upgrade.Command,
