@@ -11,8 +11,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Starts a thread for actors. They have timers there and no sockets, so that the thread sleeps on
-/// a futex: to wake one that polls costs more, twice for each put.
+/// Starts a thread for actors. They have timers there and no sockets: only edges wait for those,
+/// and a thread that can takes four descriptors.
 pub fn thread() -> ArbiterHandle {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_time().build();
     match Arbiter::try_with_tokio_rt(runtime) {
