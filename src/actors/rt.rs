@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Starts a thread for actors. They have timers there and no sockets: only edges wait for those,
-/// and a thread that can takes four descriptors.
+/// and a thread that can needs descriptors of its own.
 pub fn thread() -> ArbiterHandle {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_time().build();
     match Arbiter::try_with_tokio_rt(runtime) {

@@ -1,7 +1,7 @@
 //! What the writer and the readers of the store share.
 
 use crate::base::ids::Revision;
-use crate::mvcc::backend::{Backend, BackendError, Bucket, RowReader};
+use crate::mvcc::backend::{Backend, BackendError, Bucket};
 use crate::mvcc::cache::RowCache;
 use crate::mvcc::counts::Counts;
 use crate::mvcc::index::Index;
@@ -52,13 +52,8 @@ impl Contents {
 
     /// The stored row of a version.
     pub(crate) fn row(&self, revision: Revision) -> Result<Bytes, BackendError> {
-        row_at(&*self.backend, revision)
+        self.backend.get(Bucket::Key, &revision_key(revision))?.ok_or_else(|| no_row(revision))
     }
-}
-
-/// The row of a version, which must be there.
-pub(crate) fn row_at(rows: &dyn RowReader, revision: Revision) -> Result<Bytes, BackendError> {
-    rows.get(Bucket::Key, &revision_key(revision))?.ok_or_else(|| no_row(revision))
 }
 
 /// The index names a row that the engine lacks.

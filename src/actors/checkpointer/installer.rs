@@ -8,16 +8,16 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 
 /// When it goes, the thread has ended.
-pub(super) struct Installer {
+pub(super) struct InstallThread {
     /// At most one is on its way.
     asks: Option<Sender<Replacement>>,
     answers: Receiver<Result<Fresh, String>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Installer {
+impl InstallThread {
     /// The thread has the priority of the one that calls this.
-    pub(super) fn start(mut install: Install) -> std::io::Result<Installer> {
+    pub(super) fn start(mut install: Install) -> std::io::Result<InstallThread> {
         let ((asks, asked), (answer, answers)) = (channel(), channel());
         let thread = std::thread::Builder::new().name("installer".into()).spawn(move || {
             for replacement in asked {
@@ -26,7 +26,7 @@ impl Installer {
                 let _ = answer.send(fresh);
             }
         })?;
-        Ok(Installer { asks: Some(asks), answers, thread: Some(thread) })
+        Ok(InstallThread { asks: Some(asks), answers, thread: Some(thread) })
     }
 
     /// Waits until it is done.
@@ -39,7 +39,7 @@ impl Installer {
     }
 }
 
-impl Drop for Installer {
+impl Drop for InstallThread {
     fn drop(&mut self) {
         self.asks = None;
         // A panic there has ended the process.

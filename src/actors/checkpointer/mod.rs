@@ -37,7 +37,7 @@ use crate::storage::wal::Released;
 use actix::Recipient;
 use budget::Budget;
 use index::IndexSaver;
-use installer::Installer;
+use installer::InstallThread;
 use parking_lot::{Condvar, Mutex};
 use rest::Rest;
 use scrub::Scrubber;
@@ -250,7 +250,7 @@ pub fn start(
     let worker = Worker {
         handle: handle.clone(),
         parts,
-        installer: Installer::start(install)?,
+        installer: InstallThread::start(install)?,
         budget,
         index,
         snaps: VecDeque::new(),
@@ -270,7 +270,7 @@ pub fn start(
 struct Worker {
     handle: CheckpointerHandle,
     parts: Parts,
-    installer: Installer,
+    installer: InstallThread,
     budget: Budget,
     index: IndexSaver,
     /// Snapshots that are wanted and not yet written, in order.

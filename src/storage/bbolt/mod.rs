@@ -18,11 +18,11 @@
 
 mod branches;
 mod check;
-mod foresight;
 #[cfg(test)]
 mod fuzz;
 mod grow;
 mod page;
+mod prefetch;
 mod reader;
 mod source;
 #[cfg(test)]
@@ -33,9 +33,9 @@ mod tree;
 mod writer;
 
 pub use check::Totals;
-pub use foresight::Foresight;
 pub use grow::{Disk, GrowError, Grower, Growth, Pin, Pins, Settled};
 pub use page::Meta;
+pub use prefetch::Prefetcher;
 pub use reader::{Bucket, Cursor, Db, Direction, Item, Walk};
 pub use source::Source;
 pub use writer::{FIRST_PAGE, Plan, WriteError, Writer};

@@ -362,7 +362,7 @@ impl RowsPage {
     }
 
     /// The element of a branch whose page may have `key`: it begins at or before it.
-    pub(super) fn holder(&self, key: &[u8]) -> usize {
+    pub(super) fn child_index(&self, key: &[u8]) -> usize {
         let below = self.below(key);
         let is_exact = below < self.count && self.key_bytes(below) == key;
         if is_exact { below } else { below.saturating_sub(1) }

@@ -452,7 +452,7 @@ impl Cursor {
                 frame.done = frame.node.below(from);
                 break;
             }
-            let at = frame.node.holder(from);
+            let at = frame.node.child_index(from);
             frame.done = at + 1;
             let high = match at + 1 < frame.node.count() {
                 true => Some(frame.node.key(at + 1)),

@@ -30,7 +30,7 @@ pub trait Source {
         false
     }
     /// So many bytes at `offset` will be read soon.
-    fn announce(&self, _offset: u64, _bytes: u64) {}
+    fn prefetch(&self, _offset: u64, _bytes: u64) {}
 }
 
 impl Source for File {
@@ -47,7 +47,7 @@ impl Source for File {
         read == Err(Errno::AGAIN)
     }
 
-    fn announce(&self, offset: u64, bytes: u64) {
+    fn prefetch(&self, offset: u64, bytes: u64) {
         // If the system refuses, they are read when they are needed.
         let _ = fadvise(self, offset, NonZeroU64::new(bytes), Advice::WillNeed);
     }
@@ -66,8 +66,8 @@ impl<S: Source> Source for &S {
         (*self).would_wait(offset)
     }
 
-    fn announce(&self, offset: u64, bytes: u64) {
-        (*self).announce(offset, bytes);
+    fn prefetch(&self, offset: u64, bytes: u64) {
+        (*self).prefetch(offset, bytes);
     }
 }
 
@@ -84,8 +84,8 @@ impl<S: Source> Source for Arc<S> {
         self.as_ref().would_wait(offset)
     }
 
-    fn announce(&self, offset: u64, bytes: u64) {
-        self.as_ref().announce(offset, bytes);
+    fn prefetch(&self, offset: u64, bytes: u64) {
+        self.as_ref().prefetch(offset, bytes);
     }
 }
 

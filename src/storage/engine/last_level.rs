@@ -4,7 +4,7 @@
 use super::row_key;
 use crate::base::failpoint;
 use crate::mvcc::backend::{BackendError, Bucket};
-use crate::storage::bbolt::{self, Cursor, Db, Foresight, Item, Pin, Pins};
+use crate::storage::bbolt::{self, Cursor, Db, Item, Pin, Pins, Prefetcher};
 use bytes::Bytes;
 use std::fs::File;
 use std::io::ErrorKind;
@@ -66,9 +66,9 @@ impl LastLevel {
     }
 
     /// None if the pages of these revisions, which ascend, seem to be in memory.
-    pub(super) fn foresight(&self, keys: &[&[u8]]) -> Option<Foresight<'_, Arc<File>>> {
+    pub(super) fn prefetcher(&self, keys: &[&[u8]]) -> Option<Prefetcher<'_, Arc<File>>> {
         let covered = keys.partition_point(|key| self.covers(key));
-        Foresight::of(&self.db, self.keys.as_ref()?, &keys[..covered])
+        Prefetcher::of(&self.db, self.keys.as_ref()?, &keys[..covered])
     }
 
     /// Where the rows from `from` on begin, if there are any.

@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 /// Pages of the last level that one reader asks the disk for at a time: a sync of the log may come
 /// behind them.
-const ANNOUNCED_MAX: usize = 32;
+const PREFETCHED_MAX: usize = 32;
 /// Fewer rows are read without a look whether their pages are in memory.
-const ANNOUNCED_MIN: usize = 16;
+const PREFETCHED_MIN: usize = 16;
 
 /// Every row as of one moment. Later writes go on and are not seen; the versions that are seen
 /// stay in memory and on the disk for as long as the value, or rows of it, live.
@@ -159,12 +159,12 @@ impl RowReader for View {
     }
 
     fn revisions(&self, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, BackendError> {
-        let last_level = self.moment.last_level.as_ref().filter(|_| keys.len() >= ANNOUNCED_MIN);
-        let foresight = last_level.and_then(|last_level| last_level.foresight(keys));
+        let last_level = self.moment.last_level.as_ref().filter(|_| keys.len() >= PREFETCHED_MIN);
+        let prefetcher = last_level.and_then(|last_level| last_level.prefetcher(keys));
         let mut rows = Vec::with_capacity(keys.len());
-        for part in keys.chunks(ANNOUNCED_MAX) {
-            if let Some(foresight) = &foresight {
-                foresight.announce(part);
+        for part in keys.chunks(PREFETCHED_MAX) {
+            if let Some(prefetcher) = &prefetcher {
+                prefetcher.prefetch(part);
             }
             for key in part {
                 rows.push(self.get(Bucket::Key, key)?);

@@ -1,49 +1,49 @@
 //! Rows from all over a bucket, whose pages the system no longer has in memory. One after the other
-//! each would wait for the disk; announced, a number of them wait together.
+//! each would wait for the disk; prefetched, a number of them wait together.
 
 use super::Result;
 use super::page::RowsPage;
 use super::reader::{Bucket, Db, LEVELS_MAX, Seen};
 use super::source::{ReadAhead, Source};
 
-/// So many of the leaves are asked whether they are in memory. To announce one that is costs a
+/// So many of the leaves are asked whether they are in memory. To prefetch one that is costs a
 /// third of reading it.
 const PROBES: usize = 8;
 
-/// A bucket whose leaves are worth announcing. What is damaged is passed over here, and met by who
+/// A bucket whose leaves are worth prefetching. What is damaged is passed over here, and met by who
 /// reads the rows.
 #[derive(Debug)]
-pub struct Foresight<'a, S> {
+pub struct Prefetcher<'a, S> {
     db: &'a Db<S>,
     root: u64,
     /// Levels of branches above the leaves.
     height: usize,
 }
 
-impl<'a, S: Source> Foresight<'a, S> {
+impl<'a, S: Source> Prefetcher<'a, S> {
     /// None if the leaves of these keys seem to be in memory.
     pub fn of(db: &'a Db<S>, bucket: &Bucket, keys: &[&[u8]]) -> Option<Self> {
         let (first, others) = keys.split_first().filter(|_| bucket.inline.is_none())?;
-        let mut foresight = Foresight { db, root: bucket.page, height: 0 };
-        let mut node = foresight.node(foresight.root).ok()?;
-        while !node.is_leaf() && foresight.height < LEVELS_MAX {
-            node = foresight.node(node.child(node.holder(first))).ok()?;
-            foresight.height += 1;
+        let mut prefetcher = Prefetcher { db, root: bucket.page, height: 0 };
+        let mut node = prefetcher.node(prefetcher.root).ok()?;
+        while !node.is_leaf() && prefetcher.height < LEVELS_MAX {
+            node = prefetcher.node(node.child(node.child_index(first))).ok()?;
+            prefetcher.height += 1;
         }
         let page_bytes = u64::from(db.meta().page_bytes);
         let probed = others.iter().step_by(keys.len().div_ceil(PROBES));
-        let mut leaves = probed.filter_map(|key| foresight.leaf(key).ok());
+        let mut leaves = probed.filter_map(|key| prefetcher.leaf(key).ok());
         let is_cold = leaves.any(|leaf| db.source().would_wait(leaf.saturating_mul(page_bytes)));
-        is_cold.then_some(foresight)
+        is_cold.then_some(prefetcher)
     }
 
     /// Has the system begin to read the leaves of these keys, which ascend.
-    pub fn announce(&self, keys: &[&[u8]]) {
+    pub fn prefetch(&self, keys: &[&[u8]]) {
         let page_bytes = u64::from(self.db.meta().page_bytes);
         let mut before = None;
         for leaf in keys.iter().filter_map(|key| self.leaf(key).ok()) {
             if before.replace(leaf) != Some(leaf) {
-                self.db.source().announce(leaf.saturating_mul(page_bytes), page_bytes);
+                self.db.source().prefetch(leaf.saturating_mul(page_bytes), page_bytes);
             }
         }
     }
@@ -52,7 +52,7 @@ impl<'a, S: Source> Foresight<'a, S> {
     fn leaf(&self, key: &[u8]) -> Result<u64> {
         (0..self.height).try_fold(self.root, |page, _| {
             let node = self.node(page)?;
-            Ok(if node.is_leaf() { page } else { node.child(node.holder(key)) })
+            Ok(if node.is_leaf() { page } else { node.child(node.child_index(key)) })
         })
     }
 
@@ -68,13 +68,13 @@ mod tests {
     use bytes::Bytes;
     use std::cell::RefCell;
 
-    /// Remembers the offsets that are read and that are announced.
+    /// Remembers the offsets that are read and that are prefetched.
     #[derive(Default)]
     struct Slow {
         bytes: Bytes,
         is_cold: bool,
         read: RefCell<Vec<u64>>,
-        announced: RefCell<Vec<u64>>,
+        prefetched: RefCell<Vec<u64>>,
     }
 
     impl Source for Slow {
@@ -91,13 +91,13 @@ mod tests {
             self.is_cold
         }
 
-        fn announce(&self, offset: u64, _: u64) {
-            self.announced.borrow_mut().push(offset);
+        fn prefetch(&self, offset: u64, _: u64) {
+            self.prefetched.borrow_mut().push(offset);
         }
     }
 
     #[test]
-    fn what_is_announced_is_what_will_be_read_and_only_if_it_is_not_in_memory() {
+    fn what_is_prefetched_is_what_will_be_read_and_only_if_it_is_not_in_memory() {
         let name = |i: u32| format!("{i:08}").into_bytes();
         let rows = (0..60_000).map(|i| (name(i), vec![7; 100])).collect();
         let bytes = Bytes::from(file(3, &[("key", rows), ("small", vec![(name(0), vec![])])]));
@@ -109,10 +109,10 @@ mod tests {
         let keys: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
         let (warm, cold) = (open(false), open(true));
         let [bucket, small] = [&b"key"[..], b"small"].map(|it| cold.bucket(it).unwrap().unwrap());
-        assert!(Foresight::of(&warm, &bucket, &keys).is_none());
-        assert!(Foresight::of(&cold, &small, &keys).is_none());
-        assert!(Foresight::of(&cold, &bucket, &[]).is_none());
-        Foresight::of(&cold, &bucket, &keys).unwrap().announce(&keys);
+        assert!(Prefetcher::of(&warm, &bucket, &keys).is_none());
+        assert!(Prefetcher::of(&cold, &small, &keys).is_none());
+        assert!(Prefetcher::of(&cold, &bucket, &[]).is_none());
+        Prefetcher::of(&cold, &bucket, &keys).unwrap().prefetch(&keys);
         let read_ahead = cold.source().read.take();
         for key in keys {
             cold.seek(&bucket, key).unwrap().next(&cold).unwrap().unwrap();
@@ -120,7 +120,7 @@ mod tests {
         let mut leaves = cold.source().read.take();
         leaves.dedup();
         assert!(leaves.len() >= 100);
-        assert_eq!(cold.source().announced.take(), leaves);
+        assert_eq!(cold.source().prefetched.take(), leaves);
         assert!(leaves[1..].iter().all(|leaf| !read_ahead.contains(leaf)));
     }
 }
