@@ -13,6 +13,7 @@ mod scan;
 mod spare;
 #[cfg(test)]
 mod tests;
+mod zeros;
 
 use crate::base::clock::{Clock, SystemClock};
 use crate::base::failpoint;
@@ -32,6 +33,7 @@ use std::fs::{DirBuilder, File};
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use zeros::Zeros;
 
 pub use inspect::{Inspected, inspect};
 pub use reader::WalReader;
@@ -136,6 +138,7 @@ pub struct Wal {
     tail: Arc<Segment>,
     /// Where the next record goes.
     offset: u64,
+    zeros: Zeros,
     /// Checksum of the last record.
     crc: u32,
     /// Bytes written since it was opened.
@@ -211,6 +214,7 @@ impl Wal {
             metadata,
             state: HardState::default(),
             segments: Arc::new(Mutex::new(vec![tail.clone()])),
+            zeros: Zeros::new(&tail.file, buf.len() as u64, segment_bytes),
             tail,
             offset: buf.len() as u64,
             crc,
@@ -273,6 +277,7 @@ impl Wal {
             metadata,
             state,
             segments: Arc::new(Mutex::new(segments)),
+            zeros: Zeros::new(&tail.file, end.offset, segment_bytes),
             tail,
             offset: end.offset,
             crc: scan.crc,
@@ -463,6 +468,7 @@ impl Wal {
         }
         let begin = SystemClock.now();
         let result = failpoint::io(failpoint::WAL_SYNC)
+            .and_then(|()| self.zeros.write(&self.tail.file, self.offset))
             .and_then(|()| self.tail.file.sync_data())
             .map_err(|e| self.tail.io(e));
         metrics().wal_fsync.observe(begin.elapsed().as_secs_f64());
@@ -507,6 +513,7 @@ impl Wal {
         self.tail = Arc::new(Segment { file, path, seq });
         self.segments.lock().push(self.tail.clone());
         self.offset = self.buf.len() as u64;
+        self.zeros = Zeros::new(&self.tail.file, self.offset, self.segment_bytes);
         self.crc = crc;
         Ok(())
     }

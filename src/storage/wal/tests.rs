@@ -201,6 +201,46 @@ fn torn_tail_at_every_byte() {
     }
 }
 
+/// Blocks that hold zeros are written in place, and so in any order.
+#[test]
+fn any_sectors_of_a_write_that_never_finished_may_be_missing() {
+    let tmp = tempfile::tempdir().unwrap();
+    let dir = tmp.path().join("wal");
+    let (ends, path) = written(&dir, 5, 700);
+    let (synced, end) = (ends[1] as usize, ends[5] as usize);
+    let whole = std::fs::read(&path).unwrap()[..end + 4096].to_vec();
+    let sectors: Vec<usize> = (synced / 512 * 512..end).step_by(512).collect();
+    for missing in 0..1u32 << sectors.len() {
+        let mut bytes = whole.clone();
+        for (_, at) in sectors.iter().enumerate().filter(|(bit, _)| missing >> bit & 1 == 1) {
+            bytes[synced.max(*at)..at + 512].fill(0);
+        }
+        std::fs::write(&path, &bytes).unwrap();
+        let is_whole = |end: &&u64| bytes[..**end as usize] == whole[..**end as usize];
+        let entries = ends[1..].iter().filter(is_whole).count() as u64;
+        assert_eq!(open_sized(&dir, SMALL).unwrap().1.log.last_index, entries, "{missing:b}");
+    }
+}
+
+#[test]
+fn zeros_ahead_of_small_syncs_touch_no_record_and_make_no_segment_longer() {
+    let tmp = tempfile::tempdir().unwrap();
+    let (dir, segment_bytes) = (tmp.path().join("wal"), 300_000);
+    let mut wal = Wal::create_sized(&dir, META, segment_bytes).unwrap();
+    let sizes = [10, 4_000, 3_000, 50_000, 9_000].into_iter().cycle();
+    let entries: Vec<Entry> = (1..=90).zip(sizes).map(|(i, size)| entry(i, 1, size)).collect();
+    for entry in &entries {
+        wal.save(None, std::slice::from_ref(entry), entry.index % 7 > 0).unwrap();
+        assert_eq!(wal.tail.file.metadata().unwrap().len(), segment_bytes);
+        if entry.index % 25 == 0 {
+            drop(wal);
+            wal = open_sized(&dir, segment_bytes).unwrap().0;
+        }
+    }
+    assert!(wal.tail.seq > 1);
+    assert_eq!(wal.reader().entries(1, 91, u64::MAX).unwrap(), entries);
+}
+
 #[test]
 fn a_flipped_byte_is_damage_and_is_named() {
     let tmp = tempfile::tempdir().unwrap();
