@@ -19,6 +19,10 @@ const STANDING_TIMER: Duration = Duration::from_secs(1);
 /// Tasks that get their turn before the sockets are looked at again. With the runtime's 61 a put
 /// waits for twice as long behind those who are sent long lists.
 const TURNS_BETWEEN_EVENTS: u32 = 8;
+/// The last thread is so many connections behind the others: while there are few, one processor
+/// stays for the actors and for clients on the same machine. With an edge at work on each, a client
+/// that an event wakes displaces one, and the events for the others wait.
+const LAST_THREAD_LAG: usize = 16;
 
 struct Thread {
     runtime: Handle,
@@ -56,9 +60,11 @@ impl EdgeThreads {
         threads::start(count, Thread::start).map(Self)
     }
 
-    /// A place on the thread that has the fewest connections.
+    /// A place on the thread that has the fewest connections; see [`LAST_THREAD_LAG`].
     pub(super) fn place(&self) -> Option<ThreadPlace> {
-        let thread = self.0.iter().min_by_key(|t| t.connections.load(Ordering::Relaxed))?;
+        let lag = |number: usize| if number + 1 == self.0.len() { LAST_THREAD_LAG } else { 0 };
+        let (_, thread) = (self.0.iter().enumerate())
+            .min_by_key(|(number, it)| it.connections.load(Ordering::Relaxed) + lag(*number))?;
         thread.connections.fetch_add(1, Ordering::Relaxed);
         let Thread { runtime, wakes, connections, .. } = thread;
         Some(ThreadPlace {
@@ -101,19 +107,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_go_to_the_emptiest_thread_and_come_back() {
-        let threads = EdgeThreads::start(2).unwrap();
+    fn places_go_to_the_emptiest_thread_but_late_to_the_last_and_come_back() {
+        let threads = EdgeThreads::start(3).unwrap();
         let counts = || -> Vec<usize> {
             threads.0.iter().map(|t| t.connections.load(Ordering::Relaxed)).collect()
         };
-        let first = threads.place();
-        let second = threads.place();
-        assert_eq!(counts(), [1, 1]);
-        drop(first);
-        let third = threads.place();
-        assert_eq!(counts(), [1, 1]);
-        drop((second, third));
-        assert_eq!(counts(), [0, 0]);
+        let take = |count| (0..count).map(|_| threads.place()).collect::<Vec<_>>();
+        let mut few = take(2 * LAST_THREAD_LAG);
+        assert_eq!(counts(), [LAST_THREAD_LAG, LAST_THREAD_LAG, 0]);
+        few.pop();
+        let more = take(1 + 3 * 5);
+        assert_eq!(counts(), [LAST_THREAD_LAG + 5, LAST_THREAD_LAG + 5, 5]);
+        drop((few, more));
+        assert_eq!(counts(), [0, 0, 0]);
     }
 
     #[test]
