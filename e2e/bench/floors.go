@@ -7,13 +7,9 @@ import (
 	"math/rand"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"runtime"
 	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"rusd/e2e/harness"
 	"rusd/e2e/step"
@@ -45,51 +41,9 @@ func repeated(name string, times int, do func()) sample {
 	return s
 }
 
-// handedOn are syncs with the three changes of threads of a put: to the log, to the store, and back to the caller's.
-// Two cats stand for the other threads. Go's runtime is kept out of it, and is not counted.
-func handedOn(times int, sync func() error) sample {
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	pipe := func() (from, to *os.File) {
-		var ends [2]int
-		step.Must(unix.Pipe2(ends[:], unix.O_CLOEXEC))
-		return os.NewFile(uintptr(ends[0]), "pipe"), os.NewFile(uintptr(ends[1]), "pipe")
-	}
-	threadCPU := func() time.Duration {
-		var used unix.Timespec
-		step.Must(unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &used))
-		return time.Duration(used.Nano())
-	}
-	cats := exec.Command("sh", "-c", "cat | cat")
-	theirIn, out := pipe()
-	in, theirOut := pipe()
-	cats.Stdin, cats.Stdout = theirIn, theirOut
-	step.Must(errors.Join(cats.Start(), theirIn.Close(), theirOut.Close()))
-	word, before := []byte{0}, threadCPU()
-	s := repeated("– the same, each with three changes of threads", times, func() {
-		step.Must(sync())
-		step.Get(out.Write(word))
-		step.Get(in.Read(word))
-	})
-	own := threadCPU() - before
-	step.Must(errors.Join(out.Close(), cats.Wait(), in.Close()))
-	s.CPU = (own + cats.ProcessState.UserTime() + cats.ProcessState.SystemTime()).Seconds() * 1000 / float64(times)
-	return s
-}
-
-// lonePuts also has what no put can do without: a call, a sync, and the way through the actors.
-func lonePuts(c *cluster, r row) sample {
-	s := c.tool(r)
-	r.args = []string{"range", "none", "--consistency=s"}
-	calls, sync := c.tool(r), syncer()
-	calls.Row = "– reads that find nothing"
-	s.more = []sample{calls, repeated("– "+bareSyncs, r.total, func() { step.Must(sync()) }), handedOn(r.total, sync)}
-	return s
-}
-
 // fetched reads and sums as many pages of a file, from all over it, as a page of keys has rows.
 func fetched(file string) sample {
-	from, page := step.Get(os.Open(file)), make([]byte, 4096)
+	from, page := step.Get(os.Open(file)), make([]byte, pageBytes)
 	defer from.Close()
 	pages, table := step.Get(from.Stat()).Size()/int64(len(page)), crc32.MakeTable(crc32.Castagnoli)
 	return repeated("– 500 reads of 4 KiB from the file, with checksums", 50, func() {

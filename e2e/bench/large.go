@@ -35,7 +35,7 @@ func fillDisk(c *cluster, r row) (s sample) {
 	var disk syscall.Statfs_t
 	step.Must(syscall.Statfs(c.nodes[0].Dir, &disk))
 	// A key takes a page.
-	const valueBytes, pageBytes = 3900, 4096
+	const valueBytes = 3900
 	all, keys := min(int(disk.Bavail)*int(disk.Bsize)/4*3/pageBytes, r.total), 0
 	for _, share := range []int{8, 4, 2, 1} {
 		took := once(func() { c.load(all/share-keys, func(i int) string { return podName(keys + i) }, valueBytes) }).Took[0]
@@ -72,15 +72,25 @@ func snapshots(c *cluster, r row) sample {
 	defer os.Remove(file)
 	c.forgetPeak()
 	before := sample{Row: "– memory before it", RSS: c.peak()}
-	own := ownCPU()
-	s := once(func() { step.Get(n.SaveSnapshot(file)) })
-	client := sample{Row: theClient, CPU: (ownCPU() - own) * 1000}
+	// In turns, since memory that the host has yet to give makes a file's first pages twice as dear.
+	const turns = 3
+	var s sample
+	client, plain, unkept := sample{Row: theClient}, sample{Row: plainCopy}, sample{Row: "– to a client that keeps nothing"}
+	for range turns {
+		os.Remove(file)
+		plain.Took = append(plain.Took, copied(c.database()).Took...)
+		unkept.Took = append(unkept.Took, once(func() { step.Get(n.SaveSnapshot(os.DevNull)) }).Took...)
+		own, before := ownCPU(), c.used()
+		s.Took = append(s.Took, once(func() { step.Get(n.SaveSnapshot(file)) }).Took...)
+		client.CPU += (ownCPU() - own) * 1000 / turns
+		s.CPU += (c.used().cpu - before.cpu) * 1000 / turns
+	}
 	s.RSS = c.peak()
 	harness.Discard(c.nodes)
 	c.nodes = harness.Restored(filepath.Join(c.tools, "etcdutl"), file, c.path)
 	first := once(func() { step.Must(harness.StartAll(c.nodes, patience)) })
 	first.Row, first.RSS = "– start on the restored directory to first read", c.peak()
-	s.more = []sample{before, client, copied(file), first}
+	s.more = []sample{before, client, unkept, plain, first}
 	return s
 }
 

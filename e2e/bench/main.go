@@ -38,6 +38,9 @@ func main() {
 			sendProbes(os.Args[2], os.Args[3], os.Args[4])
 			return
 		}
+		if len(os.Args) == 3 && os.Args[1] == bareVerb {
+			serveBare(os.Args[2])
+		}
 		defer harness.Cleanup()
 		bench(parse())
 	})
@@ -95,30 +98,29 @@ func bench(o options) {
 	turns := []server{rusd, reference}
 	var samples []sample
 	var wrong []string
+	tools := filepath.Join(o.root, "e2e", "bin")
 	for round := 1; round <= o.rounds; round++ {
 		for _, r := range rows {
 			if o.quick {
 				r.total, r.preload = min(r.total, max(r.total/50, 100)), min(r.preload, 10_000) // the tool tells no p99 of fewer
+				r.turns = min(r.turns, 1)
+			}
+			if r.turns > 0 {
+				ofRusd, ofReference := inTurns(r, rusd, reference, tools)
+				samples = slices.Concat(samples, ofRusd.told(r, rusd, round), ofReference.told(r, reference, round))
+				continue
 			}
 			for turn := range turns {
 				s := turns[(turn+round)%2]
 				if r.alone && s.name != rusdName {
 					continue
 				}
-				got, err := measure(r, s, filepath.Join(o.root, "e2e", "bin"))
+				got, err := measure(r, s, tools)
 				step.Mustf(err, "%s, %s", s.name, r.name)
 				if s.env != nil && got.Database > 0 {
 					step.Failf("the server wrote checkpoints although it was told to fail: it has no failpoints")
 				}
-				got.Row = r.name
-				for i := range got.more {
-					got.more[i].Of = r.name
-				}
-				for _, line := range append([]sample{got}, got.more...) {
-					line.Server, line.Round = s.name, round
-					samples = append(samples, line)
-					fmt.Printf("round %d/%d  %-42s %-11s %s\n", round, o.rounds, line.Row, s.name, line)
-				}
+				samples = append(samples, got.told(r, s, round)...)
 				if got.wrong != "" && s.name == rusdName && !o.quick {
 					wrong = append(wrong, got.wrong)
 				}
@@ -132,6 +134,21 @@ func bench(o options) {
 	if len(wrong) > 0 {
 		step.Failf("%s", strings.Join(wrong, "\n"))
 	}
+}
+
+// told prints the lines of a sample, and gives them with what they are of.
+func (s sample) told(r row, by server, round int) []sample {
+	s.Row = r.name
+	lines := append([]sample{s}, s.more...)
+	for i := range lines {
+		line := &lines[i]
+		line.Server, line.Round = by.name, round
+		if i > 0 {
+			line.Of = r.name
+		}
+		fmt.Printf("round %d  %-42s %-11s %s\n", round, line.Row, by.name, line)
+	}
+	return lines
 }
 
 // report leaves the samples in e2e/out and makes the table of them.

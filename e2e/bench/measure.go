@@ -70,7 +70,7 @@ func (s sample) String() string {
 	return strings.Join(all, "  ")
 }
 
-// measure has a new cluster for the row. An error also tells how its members ended, and what they printed.
+// measure has a new cluster for the row.
 func measure(r row, s server, tools string) (got sample, err error) {
 	var c *cluster
 	err = step.Try(func() {
@@ -101,12 +101,17 @@ func measure(r row, s server, tools string) (got sample, err error) {
 			got = c.tool(r)
 		}
 	})
+	return got, c.explained(err)
+}
+
+// explained adds to an error how the members ended, and what they printed.
+func (c *cluster) explained(err error) error {
 	if err != nil && c != nil {
 		for _, n := range c.nodes {
 			err = fmt.Errorf("%w\n%s: %s", err, n.Name, n.LogTail(12))
 		}
 	}
-	return got, err
+	return err
 }
 
 // tool measures with etcd's.
@@ -127,7 +132,10 @@ func (c *cluster) tool(r row) sample {
 		time.Sleep(time.Second) // its first requests
 	}
 	return c.measured(func() sample {
-		before := c.revision()
+		var before int64
+		if r.beside != nil {
+			before = c.revision()
+		}
 		out, err := c.benchmark(args).CombinedOutput()
 		s, ok := parseTool(string(out))
 		if err != nil || !ok {

@@ -8,6 +8,7 @@ type row struct {
 	members  int // 0: one
 	clients  int
 	total    int
+	turns    int              // if there are any, of total requests each: see inTurns
 	preload  int              // keys written before the measurement
 	key      func(int) string // their names, if not k and a number
 	size     int              // of their values, if not 1 KiB
@@ -45,8 +46,9 @@ func rowsOf(keys, kills int) []row {
 	// A hundred keys are loaded with each entry. So the log is let go of as if they had come one by one.
 	shortLog := []string{"--snapshot-count", "1000"}
 	return []row{
-		{name: "put, 1 client", clients: 1, total: 5_000, args: putArgs("put"), own: lonePuts,
+		{name: "put, 1 client", clients: 1, total: 500, turns: 30, args: putArgs("put"),
 			goals: []goal{{"", requestsPerSecond, 1.6, ofEtcd}, {"", cpuPerThousand, 0.3, ofEtcd}}},
+		{name: "put, 1 client, values of 3,000 bytes", clients: 1, total: 500, turns: 10, args: append(putArgs("put"), "--val-size=3000")},
 		{name: "put, 64 clients", clients: 64, total: 50_000, args: putArgs("put")},
 		{name: "put, 1,000 clients", clients: 1_000, total: 100_000, args: putArgs("put")},
 		{name: "txn-put, 1,000 clients", clients: 1_000, total: 100_000, args: putArgs("txn-put")},
@@ -74,7 +76,7 @@ func rowsOf(keys, kills int) []row {
 			args: []string{"watch-latency", "--put-rate=200"}},
 		{name: "watch latency, 100 clients, puts at 500/s", clients: 100, total: 2_000, events: 100,
 			args: []string{"watch-latency", "--put-rate=500"}},
-		{name: "watch latency, 10 clients, puts without a pause", clients: 10, total: 5_000, events: 10,
+		{name: "watch latency, 10 clients, puts without a pause", clients: 10, total: 500, turns: 30, events: 10,
 			args: []string{"watch-latency", "--put-rate=100000"}, goals: []goal{{"", requestsPerSecond, 1.5, ofEtcd}, {"", p99, 0.5, ofEtcd}}},
 		{name: "put, 3 members, 1,000 clients", members: 3, clients: 1_000, total: 50_000, args: putArgs("put")},
 		{name: "txn-put, 3 members, 1,000 clients", members: 3, clients: 1_000, total: 50_000, args: putArgs("txn-put")},

@@ -4,12 +4,11 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
-)
+	"time"
 
-// userHZ is what the kernel counts CPU time of /proc in, on every Linux Go runs on.
-const userHZ = 100
+	"golang.org/x/sys/unix"
+)
 
 // proc is a file that the kernel has about the process, "" when there is none.
 func (n *Node) proc(name string) string {
@@ -37,16 +36,12 @@ func (n *Node) ForgetPeak() error {
 // Written is how many bytes the process has sent to the disk.
 func (n *Node) Written() float64 { return float64(number(n.proc("io"), "write_bytes:")) }
 
-// CPU is how many seconds of it the process has spent.
-func (n *Node) CPU() (seconds float64) {
-	// Behind the name, which may hold anything, utime and stime are the 12th and 13th.
-	stat := n.proc("stat")
-	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
-	for _, ticks := range fields[min(11, len(fields)):min(13, len(fields))] {
-		t, _ := strconv.ParseFloat(ticks, 64)
-		seconds += t / userHZ
-	}
-	return seconds
+// CPU is how many seconds of it the process has spent, 0 when there is none.
+func (n *Node) CPU() float64 {
+	// The clock that clock_getcpuclockid names; /proc counts only hundredths.
+	var spent unix.Timespec
+	unix.ClockGettime(int32(^n.Pid()<<3|2), &spent)
+	return time.Duration(spent.Nano()).Seconds()
 }
 
 func Median[T int64 | float64](of []T) T {
