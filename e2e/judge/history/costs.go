@@ -29,6 +29,9 @@ const (
 	memoryMax     = 100 << 20
 )
 
+// A member has so many turns, and then a new one comes: no two processes are equally quick.
+const turnsOfMember = 10
+
 // put has 1 KiB that no compression helps with.
 func put(key int) *pb.PutRequest {
 	value := make([]byte, 1024)
@@ -51,47 +54,71 @@ func steady(n *harness.Node, seconds float64, acknowledged *sync.Map) float64 {
 	return took[len(took)*99/100]
 }
 
-// latency measures puts with and without a recorder in turns. Its folder is in memory, for want of a second disk: on the
-// member's own, each sync of a piece holds up the log's. Each turn with one is compared with the turns
-// before and after it, since the machine's own speed drifts.
-func (j *judge) latency(members []*harness.Node) {
-	// A turn has one piece. What comes before it is not counted: a recorder that starts has to catch up.
-	const seconds, leadIn = 1, 0.4
-	defer harness.Discard(members)
-	step.Must(harness.StartAll(members, patience))
-	n, t := members[0], InFolder(j.Rusd)
+// A turn is what some seconds of puts gave: their p99 in milliseconds, and the shares of a core that were taken.
+type turn struct{ p99, member, recorder float64 }
+
+// takeTurns has two new members get puts in turns, one of them beside a recorder, whose start is thus in no turn. Its
+// folder is in memory, for want of a second disk: on the member's own, each sync of a piece holds up the log's.
+func (j *judge) takeTurns(member func() []*harness.Node, recordsFirst bool) (with, without []turn) {
+	// Not counted: the last piece of the turn before, and the first of this one, which is short.
+	const leadIn, seconds = 1, 2
+	recorded, other := member(), member()
+	both := slices.Concat(recorded, other)
+	defer harness.Discard(both)
+	if !recordsFirst {
+		recorded, other = other, recorded
+	}
+	step.Must(harness.StartAll(both, patience))
+	t := InFolder(j.Rusd)
 	t.place = step.Get(os.MkdirTemp("/dev/shm", "history-"))
 	defer os.RemoveAll(t.place)
-	recorder := t.Record(members)
+	recorder := t.Record(recorded)
 	defer recorder.Kill()
+	t.Reach(1, recorded[0])
 	// The judge's own collections would be the p99.
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
-	turn := func(busy *float64) float64 {
+	take := func(n *harness.Node) turn {
 		runtime.GC()
 		steady(n, leadIn, new(sync.Map))
-		defer func(before float64) { *busy += n.CPU() - before }(n.CPU())
-		return steady(n, seconds, new(sync.Map))
+		ofMember, ofRecorder := n.CPU(), recorder.CPU()
+		p99 := steady(n, seconds, new(sync.Map))
+		return turn{p99, (n.CPU() - ofMember) / seconds, (recorder.CPU() - ofRecorder) / seconds}
 	}
-	var with, without, cpu, ratios []float64
-	var busyWith, busyWithout float64
-	for round := range j.turns + 1 {
-		t.Reach(1, n)
-		before := recorder.CPU()
-		with = append(with, turn(&busyWith))
-		cpu = append(cpu, (recorder.CPU()-before)/(seconds+leadIn))
-		recorder.Term()
-		without = append(without, turn(&busyWithout))
-		if round > 0 {
-			ratios = append(ratios, with[round]/without[round-1], with[round]/without[round])
+	for range turnsOfMember {
+		if recordsFirst {
+			with, without = append(with, take(recorded[0])), append(without, take(other[0]))
+		} else {
+			without, with = append(without, take(other[0])), append(with, take(recorded[0]))
 		}
-		step.Must(recorder.Start())
 	}
-	slices.Sort(ratios)
-	// The ranks between which a median lies 19 times of 20, if only the turns are independent.
-	slowdown, off := harness.Median(ratios), min(int(2*math.Sqrt(float64(j.turns))), j.turns-1)
-	fmt.Printf("     p99 %.2f ms with a recorder, %.2f without: %.3f times (between %.2f and %.2f); it takes %.1f%% of a core\n",
-		harness.Median(with), harness.Median(without), slowdown, ratios[j.turns-off], ratios[j.turns+off], 100*harness.Median(cpu))
-	fmt.Printf("     the member takes %.0f%% of a core, %.2f times as much as without\n", 100*busyWith/seconds/float64(j.turns+1), busyWith/busyWithout)
+	t.Reach(1, recorded[0])
+	return with, without
+}
+
+// latency compares each turn that has a recorder with the one next to it, since the machine's own speed drifts.
+func (j *judge) latency(member func() []*harness.Node) {
+	var with, without []turn
+	for pair := 0; len(with) < j.turns; pair++ {
+		recorded, other := j.takeTurns(member, pair%2 == 0)
+		with, without = append(with, recorded...), append(without, other...)
+	}
+	sorted := func(of func(with, without turn) float64) (all []float64) {
+		for i := range with {
+			all = append(all, of(with[i], without[i]))
+		}
+		slices.Sort(all)
+		return all
+	}
+	median := func(of func(with, without turn) float64) float64 { return harness.Median(sorted(of)) }
+	ratios := sorted(func(with, without turn) float64 { return with.p99 / without.p99 })
+	// The rank from which on a median lies 19 times of 20, if only the turns are independent.
+	slowdown, lowest := harness.Median(ratios), len(ratios)/2-int(math.Sqrt(float64(len(ratios))))
+	fmt.Printf("     p99 %.2f ms with a recorder, %.2f without: %.3f times (between %.2f and %.2f)\n",
+		median(func(with, _ turn) float64 { return with.p99 }), median(func(_, without turn) float64 { return without.p99 }),
+		slowdown, ratios[lowest], ratios[len(ratios)-1-lowest])
+	fmt.Printf("     it takes %.1f%% of a core, and the member %.2f times as much as without\n",
+		median(func(with, _ turn) float64 { return 100 * with.recorder }),
+		median(func(with, without turn) float64 { return with.member / without.member }))
 	if slowdown > slowdownMax {
 		step.Failf("promised are %v times", slowdownMax)
 	}
@@ -99,14 +126,18 @@ func (j *judge) latency(members []*harness.Node) {
 
 // sharing has member, writers and recorder on the same cores.
 func (j *judge) sharing(server string) {
-	j.latency(harness.Cluster(harness.Opts{Bins: []string{server}}))
+	j.latency(func() []*harness.Node { return harness.Cluster(harness.Opts{Bins: []string{server}}) })
 }
 
 // apart holds writers and recorder to one core and the member to the others, for want of a second machine.
 func (j *judge) apart(server string) {
-	members := harness.Cluster(harness.Opts{Bins: []string{server}})
-	members[0].OffThatCore()
-	harness.OnOneCore(func() { j.latency(members) })
+	harness.OnOneCore(func() {
+		j.latency(func() []*harness.Node {
+			members := harness.Cluster(harness.Opts{Bins: []string{server}})
+			members[0].OffThatCore()
+			return members
+		})
+	})
 }
 
 // age measures how old the oldest put gets that is not safe on the disk.
