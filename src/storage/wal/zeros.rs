@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
 /// Zeros at a time: about what a disk writes while the journal is waited for.
-const AHEAD_BYTES: usize = 128 * 1024;
+const AHEAD_BYTES: u64 = 128 * 1024;
 /// For a sync of more, the journal is less work than writing every byte twice.
 const SYNC_BYTES_MAX: u64 = 16 * 1024;
 const BLOCK_BYTES: u64 = 4096;
@@ -32,14 +32,17 @@ impl Zeros {
     /// For a segment that has records up to `offset`, and is preallocated up to `segment_bytes`.
     pub(super) fn new(file: &File, offset: u64, segment_bytes: u64) -> Zeros {
         let gains = fstatfs(file).is_ok_and(|found| FILE_SYSTEMS.contains(&found.f_type));
-        Zeros { synced: offset, written: offset, limit: if gains { segment_bytes } else { 0 } }
+        let limit = if gains { segment_bytes - segment_bytes % BLOCK_BYTES } else { 0 };
+        Zeros { synced: offset, written: offset, limit }
     }
 
     /// Before a sync of the segment, whose records end at `offset`.
     pub(super) fn write(&mut self, file: &File, offset: u64) -> std::io::Result<()> {
-        static ZEROS: [u8; AHEAD_BYTES] = [0; AHEAD_BYTES];
-        let Some(due) = self.due(offset) else { return Ok(()) };
-        file.write_all_at(&ZEROS[..(due.end - due.start) as usize], due.start)
+        const BLOCK: &[u8] = &[0; BLOCK_BYTES as usize];
+        // Block by block: the system would keep a longer write as one large page, and count all of
+        // that as written with each record.
+        let mut blocks = self.due(offset).unwrap_or_default().step_by(BLOCK.len());
+        blocks.try_for_each(|at| file.write_all_at(BLOCK, at))
     }
 
     /// They go with a sync that reaches an unwritten block in any case.
@@ -49,7 +52,7 @@ impl Zeros {
             return None;
         }
         let start = offset.next_multiple_of(BLOCK_BYTES);
-        let end = if is_small { self.limit.min(start + AHEAD_BYTES as u64) } else { start };
+        let end = if is_small { self.limit.min(start + AHEAD_BYTES) } else { start };
         self.written = start.max(end);
         (start < end).then_some(start..end)
     }
@@ -59,9 +62,9 @@ impl Zeros {
 mod tests {
     use super::*;
 
-    /// Where zeros go, in a segment of 1,000,000 bytes that is synced after each `step`.
+    /// Where zeros go, in a segment of 1,024,000 bytes that is synced after each `step`.
     fn written(step: usize) -> Vec<Range<u64>> {
-        let mut zeros = Zeros { synced: 0, written: 0, limit: 1_000_000 };
+        let mut zeros = Zeros { synced: 0, written: 0, limit: 1_024_000 };
         let mut due = |offset| zeros.due(offset).inspect(|due| assert!(due.start >= offset));
         (step as u64..1_100_000).step_by(step).filter_map(&mut due).collect()
     }
@@ -71,8 +74,27 @@ mod tests {
         for step in [8, 344, 4096, SYNC_BYTES_MAX as usize] {
             let written = written(step);
             assert!((7..=8).contains(&written.len()), "{step}: {written:?}");
-            assert!(written.iter().all(|due| due.end <= 1_000_000), "{step}: {written:?}");
+            assert!(written.iter().all(|due| due.end <= 1_024_000), "{step}: {written:?}");
         }
+    }
+
+    #[test]
+    fn a_record_among_zeros_counts_as_no_more_written_than_one_elsewhere() {
+        let counted = || -> u64 {
+            let io = std::fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+            let bytes = io.lines().find_map(|line| line.strip_prefix("write_bytes: "));
+            bytes.map_or(0, |bytes| bytes.parse().unwrap())
+        };
+        let (file, limit) = (tempfile::tempfile().unwrap(), 8 * AHEAD_BYTES);
+        super::super::files::preallocate(&file, "segment".as_ref(), limit).unwrap();
+        Zeros { synced: 0, written: 0, limit }.write(&file, 8).unwrap();
+        let [among, elsewhere] = [AHEAD_BYTES / 2, limit / 2].map(|at| {
+            file.sync_data().unwrap();
+            let before = counted();
+            file.write_all_at(b"record", at).unwrap();
+            counted() - before
+        });
+        assert!(among <= 2 * elsewhere, "{among} and {elsewhere}");
     }
 
     #[test]
