@@ -107,7 +107,8 @@ func serveBare(addr string) {
 	// Each thread keeps a processor of Go's, also while it waits.
 	runtime.GOMAXPROCS(runtime.NumCPU() + 4)
 	s := &bareServer{log: newBell(), store: newBell()}
-	for range runtime.NumCPU() {
+	// As many as rusd has at work for a few connections.
+	for range max(runtime.NumCPU()-1, 1) {
 		e := &bareEdge{poll: step.Get(unix.EpollCreate1(0)), bell: newBell(), conns: map[int32]*bareConn{}}
 		e.add(int(e.bell), unix.EPOLLIN|unix.EPOLLET)
 		s.edges = append(s.edges, e)
