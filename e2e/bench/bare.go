@@ -30,7 +30,6 @@ const (
 	bareVerb = "bare"
 	// Its log is a ring of written blocks, as quick to sync as a file can be.
 	bareLogBytes = 4 * mib
-	pageBytes    = 4096
 	frameHead    = 9 // bytes before a frame of HTTP/2
 	messageHead  = 5 // and before a message of gRPC
 )
@@ -59,14 +58,14 @@ func call[T any](trap uintptr, fd int, buffer []T, last int) int {
 	}
 }
 
-// A bell wakes a thread.
-type bell int
+// An eventfd wakes a thread.
+type eventfd int
 
-var stroke = binary.NativeEndian.AppendUint64(nil, 1)
+var increment = binary.NativeEndian.AppendUint64(nil, 1)
 
-func newBell() bell  { return bell(step.Get(unix.Eventfd(0, 0))) }
-func (b bell) ring() { call(unix.SYS_WRITE, int(b), stroke, 0) }
-func (b bell) wait() { call(unix.SYS_READ, int(b), make([]byte, len(stroke)), 0) }
+func newEventfd() eventfd { return eventfd(step.Get(unix.Eventfd(0, 0))) }
+func (b eventfd) wake()   { call(unix.SYS_WRITE, int(b), increment, 0) }
+func (b eventfd) wait()   { call(unix.SYS_READ, int(b), make([]byte, len(increment)), 0) }
 
 type barePut struct {
 	from    *bareConn
@@ -77,14 +76,14 @@ type barePut struct {
 }
 
 type bareServer struct {
-	log, store bell
+	log, store eventfd
 	edges      []*bareEdge
 	put        atomic.Pointer[barePut]
 }
 
 type bareEdge struct {
 	poll     int
-	bell     bell
+	waker    eventfd
 	conns    map[int32]*bareConn
 	watchers atomic.Int32
 }
@@ -106,11 +105,11 @@ func serveBare(addr string) {
 	debug.SetMemoryLimit(256 * mib)
 	// Each thread keeps a processor of Go's, also while it waits.
 	runtime.GOMAXPROCS(runtime.NumCPU() + 4)
-	s := &bareServer{log: newBell(), store: newBell()}
+	s := &bareServer{log: newEventfd(), store: newEventfd()}
 	// As many as rusd has at work for a few connections.
 	for range max(runtime.NumCPU()-1, 1) {
-		e := &bareEdge{poll: step.Get(unix.EpollCreate1(0)), bell: newBell(), conns: map[int32]*bareConn{}}
-		e.add(int(e.bell), unix.EPOLLIN|unix.EPOLLET)
+		e := &bareEdge{poll: step.Get(unix.EpollCreate1(0)), waker: newEventfd(), conns: map[int32]*bareConn{}}
+		e.add(int(e.waker), unix.EPOLLIN|unix.EPOLLET)
 		s.edges = append(s.edges, e)
 		go s.serve(e)
 	}
@@ -142,7 +141,7 @@ func (s *bareServer) sync(file *os.File) {
 		s.log.wait()
 		offset += call(unix.SYS_PWRITE64, int(file.Fd()), s.put.Load().message, offset%bareLogBytes)
 		call[byte](unix.SYS_FDATASYNC, int(file.Fd()), nil, 0)
-		s.store.ring()
+		s.store.wake()
 	}
 }
 
@@ -157,7 +156,7 @@ func (s *bareServer) apply() {
 		put.event = step.Get((&pb.WatchResponse{Header: &put.header, Events: []*mvccpb.Event{&event}}).Marshal())
 		for _, e := range s.edges {
 			if e == put.from.edge || e.watchers.Load() > 0 {
-				e.bell.ring()
+				e.waker.wake()
 			}
 		}
 	}
@@ -172,7 +171,7 @@ func (s *bareServer) serve(e *bareEdge) {
 	ready, buffer := make([]unix.EpollEvent, 16), make([]byte, 16<<10)
 	for {
 		for _, event := range ready[:call(unix.SYS_EPOLL_PWAIT, e.poll, ready, -1)] {
-			if event.Fd == int32(e.bell) {
+			if event.Fd == int32(e.waker) {
 				e.answer(s.put.Load())
 				continue
 			}
@@ -224,7 +223,7 @@ func (s *bareServer) read(c *bareConn) {
 		case data == nil || len(data.Data()) < messageHead:
 		case data.StreamEnded():
 			s.put.Store(&barePut{from: c, stream: data.StreamID, message: bytes.Clone(data.Data()[messageHead:])})
-			s.log.ring()
+			s.log.wake()
 		case c.watch == 0:
 			c.watch = data.StreamID
 			c.edge.watchers.Add(1)

@@ -14,7 +14,10 @@ import (
 	"rusd/e2e/step"
 )
 
-const mib = 1 << 20
+const (
+	mib       = 1 << 20
+	pageBytes = 4096
+)
 
 // A cluster is the members of one server that a row measures.
 type cluster struct {

@@ -107,7 +107,7 @@ func bench(o options) {
 			}
 			if r.turns > 0 {
 				ofRusd, ofReference := inTurns(r, rusd, reference, tools)
-				samples = slices.Concat(samples, ofRusd.told(r, rusd, round), ofReference.told(r, reference, round))
+				samples = slices.Concat(samples, ofRusd.report(r, rusd, round), ofReference.report(r, reference, round))
 				continue
 			}
 			for turn := range turns {
@@ -120,7 +120,7 @@ func bench(o options) {
 				if s.env != nil && got.Database > 0 {
 					step.Failf("the server wrote checkpoints although it was told to fail: it has no failpoints")
 				}
-				samples = append(samples, got.told(r, s, round)...)
+				samples = append(samples, got.report(r, s, round)...)
 				if got.wrong != "" && s.name == rusdName && !o.quick {
 					wrong = append(wrong, got.wrong)
 				}
@@ -136,8 +136,8 @@ func bench(o options) {
 	}
 }
 
-// told prints the lines of a sample, and gives them with what they are of.
-func (s sample) told(r row, by server, round int) []sample {
+// report prints the lines of a sample, and gives them with what they are of.
+func (s sample) report(r row, by server, round int) []sample {
 	s.Row = r.name
 	lines := append([]sample{s}, s.more...)
 	for i := range lines {
