@@ -72,7 +72,8 @@ pub fn admit(
     if message.to != at.member.0 {
         return Err(Refused::NotForUs);
     }
-    if message.from == 0 || message.from == at.member.0 {
+    // A member's own proposal comes back to it if it has become the leader meanwhile.
+    if message.from == 0 || (message.from == at.member.0 && kind != MessageType::MsgPropose) {
         return Err(Refused::BadSender);
     }
     match kind {

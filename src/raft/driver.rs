@@ -155,6 +155,11 @@ impl<A: Archive> Driver<A> {
         }
     }
 
+    /// Heartbeat intervals in an election timeout.
+    pub fn election_ticks(&self) -> usize {
+        self.raw.raft.election_timeout()
+    }
+
     /// Starts an election.
     pub fn campaign(&mut self) -> Result<(), raft::Error> {
         self.raw.campaign()

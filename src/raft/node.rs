@@ -4,6 +4,7 @@
 //! simulation.
 
 mod changes;
+mod forwarded;
 mod stalls;
 
 use crate::base::ids::MemberId;
@@ -18,6 +19,7 @@ use crate::raft::sending::Sending;
 use crate::raft::turn::World;
 use bytes::Bytes;
 use changes::Changes;
+use forwarded::Forwarded;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -86,6 +88,7 @@ pub struct RaftNode<A: Archive, W, R> {
     standing: Standing,
     proposals: VecDeque<Proposal<W>>,
     changes: Changes<W>,
+    forwarded: Forwarded,
     /// Who waits for entries that are proposed and not yet handed to the store.
     registered: Vec<(u64, W)>,
     reads: Reads<R>,
@@ -144,6 +147,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
             standing: Standing::default(),
             proposals: VecDeque::new(),
             changes: Changes::default(),
+            forwarded: Forwarded::default(),
             registered: Vec::new(),
             reads: Reads::default(),
             leader_only: LeaderOnly::default(),
@@ -194,7 +198,8 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
     }
 
     pub fn step(&mut self, message: Message) -> Result<(), Refused> {
-        match self.changes.hold_back(message, &self.driver) {
+        let message = self.keep_forwarded(message);
+        match message.and_then(|message| self.changes.hold_back(message, &self.driver)) {
             Some(message) => self.driver.step(message),
             None => Ok(()),
         }
@@ -203,6 +208,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
     /// One heartbeat interval has passed. Whether read indexes have to be asked for again.
     pub fn tick(&mut self, now: Instant, outside: &mut impl Outside) -> Result<bool, String> {
         self.driver.tick();
+        self.forwarded.tick(self.driver.election_ticks());
         let asks_again = self.reads.retry(now);
         if let Some(since) = outside.busy_since() {
             self.hand_over_if_stalled(now, now.saturating_duration_since(since));
@@ -237,6 +243,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
     ) -> Result<Option<Vec<Deed<W, R>>>, String> {
         let mut deeds = Vec::new();
         self.applied(applied);
+        self.hand_on_forwarded();
         // What comes while the disk is at work shares its next turn.
         let stall = outside.busy_since().map(|since| now.saturating_duration_since(since));
         if stall.is_none_or(|stall| self.proposes_despite(stall)) {

@@ -122,3 +122,43 @@ fn a_stalled_leader_hands_over_to_quicker_disks_once_a_minute() {
     assert!(!hands_over(stall, 1, minute), "the quick one would get no vote");
     assert!(!hands_over(stall, 2, minute));
 }
+
+/// The leader of three hands over to the second, and meanwhile gets so many proposals of so many
+/// bytes from `sender`. So many ticks later it hears of the new leader. How many that one commits.
+fn outlive_a_hand_over(sender: usize, count: usize, bytes: usize, ticks: usize) -> usize {
+    let (mut others, now) = (by_hand::led(3), SystemClock.now());
+    let gone: Gone<u64, char> = Gone { proposer: |_| false, reader: |_| false };
+    let (mut node, mut disk) = (RaftNode::new(others.remove(0), gone, now), Disk::default());
+    node.driver.transfer_leader(MemberId(2));
+    (0..count).for_each(|_| others[sender - 2].propose(vec![vec![7; bytes].into()]).unwrap());
+    let mut committed = 0;
+    for _ in 0..50 {
+        committed += by_hand::run(&mut others[0], &mut disk).committed.len();
+        by_hand::run(&mut others[1], &mut disk);
+        while node.turn(now, 4, &mut disk).unwrap().is_some() {}
+        for message in std::mem::take(&mut disk.mail) {
+            if message.to != 1 {
+                others[message.to as usize - 2].step(message).unwrap();
+                continue;
+            }
+            let ends_its_term = message.get_msg_type() == MessageType::MsgRequestVote;
+            node.step(message).unwrap();
+            for _ in 0..if ends_its_term { ticks } else { 0 } {
+                node.tick(now, &mut disk).unwrap();
+            }
+        }
+    }
+    assert!(others[0].standing().is_leader);
+    // One is the new leader's own.
+    committed - 1
+}
+
+#[test]
+fn a_followers_proposals_wait_for_the_end_of_a_hand_over_within_bounds() {
+    assert_eq!(outlive_a_hand_over(3, 5, 10, 0), 5);
+    assert_eq!(outlive_a_hand_over(2, 5, 10, 0), 5, "those of the successor itself");
+    let ticks = forwarded::KEPT_TIMEOUTS_MAX * driver(1, 1).election_ticks();
+    assert_eq!(outlive_a_hand_over(3, 5, 10, ticks), 5);
+    assert_eq!(outlive_a_hand_over(3, 5, 10, ticks + 1), 0);
+    assert_eq!(outlive_a_hand_over(3, 5, forwarded::KEPT_BYTES_MAX / 4, 0), 3);
+}

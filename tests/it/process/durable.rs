@@ -102,9 +102,11 @@ async fn a_leader_whose_disk_stalls_hands_leadership_over() {
     // It has no disk to ask for this.
     let range = rpc::RangeRequest { key: "after".into(), serializable: true, ..Default::default() };
     members[2].kv().range(range).await.unwrap();
-    assert!(stalled.elapsed() < Duration::from_secs(3), "{:?}", stalled.elapsed());
     let acknowledged = load.finish().await;
+    assert!(stalled.elapsed() < Duration::from_secs(3), "{:?}", stalled.elapsed());
     assert_eq!(members[next].status().await.raft_term, term + 1, "{}", members[next].log());
+    // Its disk stalls for longer than a read waits.
+    members[2].ready().await;
     for member in &members {
         assert_all_there(member, &acknowledged).await;
     }

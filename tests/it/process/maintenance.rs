@@ -72,6 +72,23 @@ async fn leadership_moves_to_a_voter_and_no_write_is_lost() {
     assert_all_there(&members[to], &acknowledged).await;
 }
 
+/// They write at a member that follows, leads and follows again.
+#[tokio::test]
+async fn no_writer_waits_for_its_timeout_while_leadership_goes_round() {
+    let members = cluster(3, "").await;
+    let at = leader(&members, &[0, 1, 2]).await;
+    let load = Load::start(&members[(at + 1) % 3]);
+    for from in at..at + 6 {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        let request = rpc::MoveLeaderRequest { target_id: members[(from + 1) % 3].id().await };
+        members[from % 3].maintenance().move_leader(request).await.unwrap();
+        leader(&members, &[0, 1, 2]).await;
+    }
+    assert_all_there(&members[at], &load.finish().await).await;
+    let failed = members[(at + 1) % 3].metric("etcd_server_proposals_failed_total").await;
+    assert_eq!(failed.as_deref(), Some("0"));
+}
+
 #[tokio::test]
 async fn a_leader_that_stops_hands_over() {
     let mut members = cluster(3, "").await;
