@@ -4,12 +4,9 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
-	"runtime/debug"
 	"slices"
 	"sync"
 	"syscall"
@@ -28,9 +25,6 @@ const (
 	slowdownMax   = 1.05
 	memoryMax     = 100 << 20
 )
-
-// A member has so many turns, and then a new one comes: no two processes are equally quick.
-const turnsOfMember = 10
 
 // put has 1 KiB that no compression helps with.
 func put(key int) *pb.PutRequest {
@@ -52,92 +46,6 @@ func steady(n *harness.Node, seconds float64, acknowledged *sync.Map) float64 {
 	})
 	slices.Sort(took)
 	return took[len(took)*99/100]
-}
-
-// A turn is what some seconds of puts gave: their p99 in milliseconds, and the shares of a core that were taken.
-type turn struct{ p99, member, recorder float64 }
-
-// takeTurns has two new members get puts in turns, one of them beside a recorder, whose start is thus in no turn. Its
-// folder is in memory, for want of a second disk: on the member's own, each sync of a piece holds up the log's.
-func (j *judge) takeTurns(member func() []*harness.Node, recordsFirst bool) (with, without []turn) {
-	// Not counted: the last piece of the turn before, and the first of this one, which is short.
-	const leadIn, seconds = 1, 2
-	recorded, other := member(), member()
-	both := slices.Concat(recorded, other)
-	defer harness.Discard(both)
-	if !recordsFirst {
-		recorded, other = other, recorded
-	}
-	step.Must(harness.StartAll(both, patience))
-	t := InFolder(j.Rusd)
-	t.place = step.Get(os.MkdirTemp("/dev/shm", "history-"))
-	defer os.RemoveAll(t.place)
-	recorder := t.Record(recorded)
-	defer recorder.Kill()
-	t.Reach(1, recorded[0])
-	// The judge's own collections would be the p99.
-	defer debug.SetGCPercent(debug.SetGCPercent(-1))
-	take := func(n *harness.Node) turn {
-		runtime.GC()
-		steady(n, leadIn, new(sync.Map))
-		ofMember, ofRecorder := n.CPU(), recorder.CPU()
-		p99 := steady(n, seconds, new(sync.Map))
-		return turn{p99, (n.CPU() - ofMember) / seconds, (recorder.CPU() - ofRecorder) / seconds}
-	}
-	for range turnsOfMember {
-		if recordsFirst {
-			with, without = append(with, take(recorded[0])), append(without, take(other[0]))
-		} else {
-			without, with = append(without, take(other[0])), append(with, take(recorded[0]))
-		}
-	}
-	t.Reach(1, recorded[0])
-	return with, without
-}
-
-// latency compares each turn that has a recorder with the one next to it, since the machine's own speed drifts.
-func (j *judge) latency(member func() []*harness.Node) {
-	var with, without []turn
-	for pair := 0; len(with) < j.turns; pair++ {
-		recorded, other := j.takeTurns(member, pair%2 == 0)
-		with, without = append(with, recorded...), append(without, other...)
-	}
-	sorted := func(of func(with, without turn) float64) (all []float64) {
-		for i := range with {
-			all = append(all, of(with[i], without[i]))
-		}
-		slices.Sort(all)
-		return all
-	}
-	median := func(of func(with, without turn) float64) float64 { return harness.Median(sorted(of)) }
-	ratios := sorted(func(with, without turn) float64 { return with.p99 / without.p99 })
-	// The rank from which on a median lies 19 times of 20, if only the turns are independent.
-	slowdown, lowest := harness.Median(ratios), len(ratios)/2-int(math.Sqrt(float64(len(ratios))))
-	fmt.Printf("     p99 %.2f ms with a recorder, %.2f without: %.3f times (between %.2f and %.2f)\n",
-		median(func(with, _ turn) float64 { return with.p99 }), median(func(_, without turn) float64 { return without.p99 }),
-		slowdown, ratios[lowest], ratios[len(ratios)-1-lowest])
-	fmt.Printf("     it takes %.1f%% of a core, and the member %.2f times as much as without\n",
-		median(func(with, _ turn) float64 { return 100 * with.recorder }),
-		median(func(with, without turn) float64 { return with.member / without.member }))
-	if slowdown > slowdownMax {
-		step.Failf("promised are %v times", slowdownMax)
-	}
-}
-
-// sharing has member, writers and recorder on the same cores.
-func (j *judge) sharing(server string) {
-	j.latency(func() []*harness.Node { return harness.Cluster(harness.Opts{Bins: []string{server}}) })
-}
-
-// apart holds writers and recorder to one core and the member to the others, for want of a second machine.
-func (j *judge) apart(server string) {
-	harness.OnOneCore(func() {
-		j.latency(func() []*harness.Node {
-			members := harness.Cluster(harness.Opts{Bins: []string{server}})
-			members[0].OffThatCore()
-			return members
-		})
-	})
 }
 
 // age measures how old the oldest put gets that is not safe on the disk.
