@@ -1,15 +1,14 @@
 package badinput
 
 import (
-	"bytes"
 	"errors"
 	"net"
 	"sync"
 	"time"
 
 	"golang.org/x/net/http2"
-	"golang.org/x/net/http2/hpack"
 
+	"rusd/e2e/harness"
 	"rusd/e2e/step"
 )
 
@@ -57,8 +56,7 @@ func (b *suite) resets() string {
 		}
 	}()
 
-	var headers bytes.Buffer
-	encoder := hpack.NewEncoder(&headers)
+	headers := harness.CallHeaders(node.Addr, "/etcdserverpb.KV/Put")
 	part := make([]byte, resetPart)
 	part[1] = 1 // of a message of 16 MiB
 	for i := range uint32(resetStreams) {
@@ -70,13 +68,8 @@ func (b *suite) resets() string {
 		err := ended
 		state.Unlock()
 		step.Mustf(err, "after %d streams", i)
-		headers.Reset()
-		for _, field := range [][2]string{{":method", "POST"}, {":scheme", "http"}, {":path", "/etcdserverpb.KV/Put"}, {":authority", node.Addr},
-			{"content-type", "application/grpc"}, {"te", "trailers"}} {
-			step.Must(encoder.WriteField(hpack.HeaderField{Name: field[0], Value: field[1]}))
-		}
 		stream := 2*i + 1
-		step.Must(framer.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: headers.Bytes(), EndHeaders: true}))
+		step.Must(framer.WriteHeaders(headers(stream)))
 		step.Must(framer.WriteData(stream, false, part))
 		step.Must(framer.WriteRSTStream(stream, http2.ErrCodeCancel))
 	}

@@ -10,7 +10,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/net/http2"
-	"golang.org/x/net/http2/hpack"
 	"golang.org/x/sys/unix"
 
 	"rusd/e2e/harness"
@@ -22,7 +21,7 @@ import (
 func bareWatch(n *harness.Node, bytesMin int) (end func()) {
 	connection := step.Get(net.Dial("tcp", n.Addr)).(*net.TCPConn)
 	defer connection.Close()
-	step.Get(connection.Write(callOfWatch()))
+	step.Get(connection.Write(callOfWatch(n.Addr)))
 	// Of its own, since Go's poller would be woken by each event.
 	var socket int
 	step.Must(step.Get(connection.SyscallConn()).Control(func(fd uintptr) {
@@ -48,16 +47,8 @@ func bareWatch(n *harness.Node, bytesMin int) (end func()) {
 }
 
 // callOfWatch is all that such a client ever says.
-func callOfWatch() []byte {
+func callOfWatch(addr string) []byte {
 	const window = 1 << 30
-	var headers bytes.Buffer
-	encoder := hpack.NewEncoder(&headers)
-	for _, field := range [][2]string{
-		{":method", "POST"}, {":scheme", "http"}, {":path", "/etcdserverpb.Watch/Watch"}, {":authority", "member"},
-		{"content-type", "application/grpc"}, {"te", "trailers"},
-	} {
-		step.Must(encoder.WriteField(hpack.HeaderField{Name: field[0], Value: field[1]}))
-	}
 	create := &pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}}
 	request := step.Get((&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}).Marshal())
 	call := bytes.NewBufferString(http2.ClientPreface)
@@ -65,7 +56,7 @@ func callOfWatch() []byte {
 	step.Must(errors.Join(
 		frames.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: window}),
 		frames.WriteWindowUpdate(0, window),
-		frames.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: headers.Bytes(), EndHeaders: true}),
+		frames.WriteHeaders(harness.CallHeaders(addr, "/etcdserverpb.Watch/Watch")(1)),
 		frames.WriteData(1, false, append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(request))), request...)),
 	))
 	return call.Bytes()
