@@ -40,7 +40,7 @@ check: ## Type-check everything, tests included
 test: ## All Rust tests, then tiers 1 and 2 of etcd's suite against the ledger
 	cargo test --locked
 	cd e2e && go test ./...
-	$(COMPAT) --tier 1 --tier 2 $(ARGS)
+	$(COMPAT) --binary "$${CARGO_TARGET_DIR:-$(CURDIR)/target}/debug/rusd" --tier 1 --tier 2 $(ARGS)
 
 unit: ## Unit tests only
 	cargo test --locked --lib
@@ -49,7 +49,7 @@ it: ## Integration tests only
 	cargo test --locked --test it
 
 sim: ## The simulation: SEED= alone tells one seed, SEEDS= plays so many from SEED on, BUG=
-	$(if $(SEEDS),SEEDS=$(SEEDS)) $(if $(BUG),BUG=$(BUG)) SEED=$(SEED) cargo test --locked --release --test sim -- no_seed --nocapture
+	$(if $(SEEDS),SEEDS=$(SEEDS)) $(if $(BUG),BUG=$(BUG)) SEED=$(SEED) cargo test --locked --profile quick --test sim -- no_seed --nocapture
 
 e2e: ## etcd's suite: TIER=1..6 (several: "1 2"), RUN=regex, SUITE=3.6 or 3.7, ARGS=more options
 	$(COMPAT) $(if $(SUITE),--suite $(SUITE)) $(foreach t,$(TIER),--tier $(t)) $(if $(RUN),--run '$(RUN)') $(ARGS)
@@ -96,11 +96,12 @@ fuzz: ## Bytes that nobody wrote, to the readers of WAL, .snap and bbolt files a
 	done
 
 cluster: ## A local cluster of N=3 members, until Ctrl-C
-	cargo build --release --locked
+	cargo build --profile quick --locked
 	scripts/cluster.sh $(N) $(ARGS)
 
 run: ## One member on 2379/2380, data in default.etcd: ARGS=
-	cargo run --release --locked -- $(ARGS)
+	@echo "This is the quick build. To benchmark or deploy, use cargo build --release or make release."
+	cargo run --profile quick --locked -- $(ARGS)
 
 fmt: ## Format
 	cargo fmt --all

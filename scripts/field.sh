@@ -4,14 +4,14 @@
 # gives no reason for, which the case then names in a line "# differs: …".
 # A case that says "# etcd: 3.7" is run on that one, and on rusd as it.
 # Needs root, since each server has a network namespace of its own, with curl and python3. RUSD, ETCD and
-# ETCDCTL name other binaries than target/release/rusd and those in e2e/bin.
+# ETCDCTL name other binaries than target/quick/rusd and those in e2e/bin.
 set -u
 root=$(cd "$(dirname "$0")/.." && pwd)
 export LIB=$root/e2e/field/lib.sh CTL=${ETCDCTL:-$root/e2e/bin/etcdctl}
 etcd=$(readlink -f "${ETCD:-$root/e2e/bin/etcd}")
-rusd=$(readlink -f "${RUSD:-$root/target/release/rusd}")
+rusd=$(readlink -f "${RUSD:-$root/target/quick/rusd}")
 for binary in "$etcd" "$rusd" "$CTL"; do
-  [ -x "$binary" ] || { echo "field.sh: there is no $binary (cargo build --release makes rusd, make e2e the others)" >&2; exit 2; }
+  [ -x "$binary" ] || { echo "field.sh: there is no $binary (cargo build --profile quick makes rusd, make e2e the others)" >&2; exit 2; }
 done
 cd "$root/e2e/field/cases" || exit 2
 [ $# -gt 0 ] || set -- *.sh

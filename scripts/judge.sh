@@ -5,7 +5,7 @@
 #   scripts/judge.sh chaos --members 5      every fault at once; histories checked by porcupine
 #   scripts/judge.sh kill -h                the flags of a judge
 #
-# RUSD_BIN (default: a release build of this tree) is the server under judgement,
+# RUSD_BIN (default: a quick build of this tree) is the server under judgement,
 # ETCD_BIN (default: e2e/bin/etcd, built when absent) the reference. JUDGE_PORTS=FROM-TO bounds the
 # ports that servers get (default 22000-32000).
 set -euo pipefail
@@ -22,9 +22,12 @@ for a in "$@"; do
 	case $a in -h | -help | --help) exec "$judge" "$name" -h ;; esac
 done
 
-cargo_build() { # TARGET DIRECTORY, PROGRAM IN IT, OPTIONS
+# Builds with and without failpoints share one directory and one file name, so each gets a copy of its own.
+cargo_build() { # PROGRAM, NAME OF ITS COPY, OPTIONS
 	need cargo "install Rust, https://rustup.rs"
-	(cd "$root" && CARGO_TARGET_DIR=$1 cargo build --release --locked "${@:3}" >&2) && echo "$1/release/$2"
+	local out=${CARGO_TARGET_DIR:-$root/target}/quick
+	(cd "$root" && cargo build --profile quick --locked "${@:3}" >&2) &&
+		mkdir -p "$out/tested" && cp --remove-destination "$out/$1" "$out/tested/$2" && echo "$out/tested/$2"
 }
 go_build() { # PROGRAM, ITS PACKAGE IN ETCD
 	if [ ! -x "$root/e2e/bin/$1" ]; then
@@ -34,13 +37,12 @@ go_build() { # PROGRAM, ITS PACKAGE IN ETCD
 	echo "$root/e2e/bin/$1"
 }
 path_of() {
-	local target=${CARGO_TARGET_DIR:-$root/target}
 	case $1:${RUSD_BIN:+given}:${ETCD_BIN:+given} in
 	rusd:given:* | failpoints:given:*) echo "$RUSD_BIN" ;;
 	etcd:*:given) echo "$ETCD_BIN" ;;
-	rusd:*) cargo_build "$target" rusd ;;
-	failpoints:*) cargo_build "$target/failpoints" rusd --features fail/failpoints ;;
-	grow:*) cargo_build "$target" examples/grow --example grow ;;
+	rusd:*) cargo_build rusd rusd ;;
+	failpoints:*) cargo_build rusd rusd-failpoints --features fail/failpoints ;;
+	grow:*) cargo_build examples/grow grow --example grow ;;
 	etcd:*) go_build etcd server ;;
 	*) go_build "$1" "$1" ;;
 	esac

@@ -38,7 +38,7 @@ trap ends EXIT
 unshare --net --ipc --pid --fork --kill-child --mount-proc bash -c '
   ip link set lo up
   timeout -k 5 590 "$@"
-  exit $?' - "$python" "$root/e2e/patroni/run.py" --dir "$dir" --server "$root/target/release/rusd" "$@" &
+  exit $?' - "$python" "$root/e2e/patroni/run.py" --dir "$dir" --server "$root/target/quick/rusd" "$@" &
 pid=$!
 wait "$pid"
 status=$?

@@ -12,10 +12,10 @@ export LIB=$root/e2e/field/lib.sh CTL=${ETCDCTL:-$root/e2e/bin/etcdctl}
 # shellcheck source=scripts/prerequisites.sh
 . "$root/scripts/prerequisites.sh"
 etcd=$(readlink -f "${ETCD:-$root/e2e/bin/etcd}")
-rusd=$(readlink -f "${RUSD:-$root/target/release/rusd}")
+rusd=$(readlink -f "${RUSD:-$root/target/quick/rusd}")
 [ "$(id -u)" -eq 0 ] || missing+=("root: sudo $0")
 [ -x "$etcd" ] || missing+=("$etcd: make e2e builds it")
-[ -x "$rusd" ] || missing+=("$rusd: cargo build --release builds it")
+[ -x "$rusd" ] || missing+=("$rusd: cargo build --profile quick builds it")
 [ $# -gt 0 ] || set -- python gateway v2 node java
 for client in "$@"; do
   case $client in

@@ -378,7 +378,7 @@ def measure(server: str, api: str, folder: Path, logs: Path) -> list[str]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="patroni.sh", description="PostgreSQL under Patroni on three members")
-    parser.add_argument("--server", help="rusd or etcd; target/release/rusd unless told")
+    parser.add_argument("--server", help="rusd or etcd; target/quick/rusd unless told")
     parser.add_argument("--api", choices=["etcd3", "etcd"], help="only this one of Patroni's two ways to speak to etcd")
     parser.add_argument("--logs", type=Path, help="a new folder that keeps what all processes print")
     parser.add_argument("--dir", type=Path, help=argparse.SUPPRESS)

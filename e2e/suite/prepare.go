@@ -262,8 +262,8 @@ func serverBinary(o options) string {
 	default:
 		return realEtcd(o, o.suite.minor, o.suite.version)
 	}
-	fmt.Println("building rusd (cargo build --release --locked)")
-	cmd := exec.Command("cargo", "build", "--release", "--locked")
+	fmt.Println("building rusd (cargo build --profile quick --locked)")
+	cmd := exec.Command("cargo", "build", "--profile", "quick", "--locked")
 	cmd.Dir = o.root
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	step.Mustf(cmd.Run(), "building rusd")
@@ -271,7 +271,7 @@ func serverBinary(o options) string {
 	if target == "" {
 		target = filepath.Join(o.root, "target")
 	}
-	binary := filepath.Join(target, "release", "rusd")
+	binary := filepath.Join(target, "quick", "rusd")
 	executable(binary)
 	return binary
 }
