@@ -237,8 +237,13 @@ func (n *Node) Status() (*pb.StatusResponse, error) {
 }
 
 // Eventually calls f until it succeeds, for so long; its last error.
-func Eventually(d time.Duration, f func() error) error {
-	for end := time.Now().Add(d); ; time.Sleep(200 * time.Millisecond) {
+func Eventually(d time.Duration, f func() error) error { return retry(d, 200*time.Millisecond, f) }
+
+// Poll is Eventually with a shorter interval, for conditions that are cheap to check and usually hold soon.
+func Poll(d time.Duration, f func() error) error { return retry(d, 40*time.Millisecond, f) }
+
+func retry(d, interval time.Duration, f func() error) error {
+	for end := time.Now().Add(d); ; time.Sleep(interval) {
 		err := f()
 		if err == nil || time.Now().After(end) {
 			return err
