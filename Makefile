@@ -14,10 +14,10 @@ FUZZ := storage::fuzz::snap_files storage::wal::fuzz::logs storage::bbolt::fuzz:
 COMPAT := scripts/etcd-e2e-compat.sh
 
 .DEFAULT_GOAL := help
-.PHONY: help build release packages installs operations check test unit it sim e2e diff field kill mixed chaos door judge judges clients patroni kubernetes bench fuzz cluster run fmt lint fix verify clean ci
+.PHONY: help build release packages installs operations check test unit it sim e2e diff field kill mixed chaos door random-ops power-cut judge judges clients patroni kubernetes bench fuzz cluster run fmt lint fix verify clean ci
 
 help: ## List the verbs
-	@awk -F ':.*## ' '/^[a-z0-9]+:.*## / { printf "  %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: ## Build for debugging
 	cargo build --locked
@@ -71,6 +71,12 @@ chaos: ## Kills, pauses, broken links, replaced members; linearizability checked
 
 door: ## etcd and rusd in turns on one directory, by SIGKILL: ARGS=
 	scripts/judge.sh door $(ARGS)
+
+random-ops: ## Random restarts, swaps, membership changes, full disks, copies and restores: SEED= SEEDS= ARGS="--jobs 8"
+	scripts/judge.sh random-ops --seed $(SEED) $(if $(SEEDS),--seeds $(SEEDS)) $(ARGS)
+
+power-cut: ## Power cuts on ext4 and XFS lose no acknowledged write: SEED= ARGS="--cuts 300", as root
+	scripts/judge.sh power-cut --seed $(SEED) $(ARGS)
 
 judge: ## Any judge: NAME=watch ARGS=; without a name, what judges there are
 	scripts/judge.sh $(NAME) $(ARGS)

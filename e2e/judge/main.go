@@ -33,6 +33,8 @@ import (
 	"rusd/e2e/judge/mixed"
 	"rusd/e2e/judge/offline"
 	"rusd/e2e/judge/ports"
+	"rusd/e2e/judge/powercut"
+	"rusd/e2e/judge/randomops"
 	"rusd/e2e/judge/shares"
 	"rusd/e2e/judge/snapshot"
 	"rusd/e2e/judge/soak"
@@ -70,6 +72,8 @@ var commands = []harness.Command{
 	mixed.Command,
 	offline.Command,
 	ports.Command,
+	powercut.Command,
+	randomops.Command,
 	shares.Command,
 	snapshot.Command,
 	soak.Command,
