@@ -38,6 +38,9 @@ type chaos struct {
 	flags      map[string][]string // by binary
 	failpoints bool
 	start      time.Time
+	families   []*objectFamily
+	// objectClients is the number of clients for each family.
+	objectClients int
 
 	mu    sync.Mutex
 	nodes []*harness.Node        // the members, as they are now
@@ -62,6 +65,7 @@ func run(f *harness.Flags) {
 	seed := f.Int64("seed", time.Now().UnixNano()%1_000_000, "of the faults and the clients' choices")
 	length := f.Duration("round", 25*time.Second, "time with faults in a round")
 	clients := f.Int("clients", 10, "concurrent clients")
+	objectClients := f.Int("object-clients", 3, "concurrent clients of leases, and as many of users and roles")
 	watchers := f.Int("watchers", 6, "concurrent watchers")
 	pause := f.Duration("pause", 4*time.Millisecond, "mean pause of a client between operations")
 	only := f.String("faults", "", "only these, by comma: "+strings.Join(faultNames(), ", "))
@@ -77,6 +81,7 @@ func run(f *harness.Flags) {
 		r: rand.New(rand.NewSource(*seed)), net: harness.NewNet(), etcd: f.Etcd, rusd: f.Rusd, failpoints: *failpoints,
 		flags: map[string][]string{f.Rusd: strings.Fields(*flags), f.Etcd: strings.Fields(*etcdFlags)},
 		start: time.Now(), down: map[*harness.Node]bool{}, counts: map[string]int{}, names: *members,
+		families: newObjectFamilies(), objectClients: *objectClients,
 	}
 	c.Since = c.start
 	defer c.net.Close()
@@ -122,7 +127,11 @@ func run(f *harness.Flags) {
 }
 
 // roundResult is what a round came to.
-type roundResult struct{ operations, unknown, refused, events, undecided int }
+type roundResult struct {
+	operations, unknown, refused, events, undecided int
+	// objectOps are requests to leases, users and roles; exemptReads of them were not checked.
+	objectOps, exemptReads int
+}
 
 func (r *roundResult) add(o roundResult) {
 	r.operations += o.operations
@@ -130,10 +139,13 @@ func (r *roundResult) add(o roundResult) {
 	r.refused += o.refused
 	r.events += o.events
 	r.undecided += o.undecided
+	r.objectOps += o.objectOps
+	r.exemptReads += o.exemptReads
 }
 
 func (r roundResult) String() string {
-	return fmt.Sprintf("%d operations, %d unknown outcomes, %d refused, %d events watched, %d keys undecided", r.operations, r.unknown, r.refused, r.events, r.undecided)
+	return fmt.Sprintf("%d operations, %d unknown outcomes, %d refused, %d events watched, %d lease and auth operations (%d lease reads exempt around elections), %d keys undecided",
+		r.operations, r.unknown, r.refused, r.events, r.objectOps, r.exemptReads, r.undecided)
 }
 
 func (c *chaos) learnIDs() {
@@ -160,6 +172,15 @@ func (c *chaos) round(number int, seed int64, clients, watchers int, pause, leng
 	for i := 0; i < clients; i++ {
 		load.wg.Add(1)
 		go load.client(i, rand.New(rand.NewSource(seed+int64(1000*number+i))), pause)
+	}
+	client := clients
+	for _, family := range c.families {
+		family.skipToNewObject()
+		for range c.objectClients {
+			load.wg.Add(1)
+			go load.objectClient(client, family, rand.New(rand.NewSource(seed+int64(1000*number+client))), pause)
+			client++
+		}
 	}
 	var ws []*watcher
 	for i := 0; i < watchers; i++ {
@@ -236,8 +257,10 @@ func (c *chaos) look(load *load, ws []*watcher, prefix string, first, last int64
 		step.Failf("the history does not end with the end")
 	}
 	found := checkHistory(load.ops, history[:len(history)-1], orderLimit)
-	res.undecided = found.undecided
-	for _, v := range found.violations {
+	objects := checkObjects(load.objectOps, orderLimit)
+	res.undecided = found.undecided + objects.undecided
+	res.objectOps, res.exemptReads = len(load.objectOps), objects.exempt
+	for _, v := range append(found.violations, objects.violations...) {
 		c.Violate("%s", v)
 	}
 	if _, err := harness.SameHash(c.members()); err != nil {

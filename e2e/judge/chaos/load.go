@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand"
-	"strings"
 	"sync"
 	"time"
 
@@ -26,6 +25,8 @@ type load struct {
 	wg     sync.WaitGroup
 	mu     sync.Mutex
 	ops    []operation
+	// objectOps are the requests to leases, users and roles.
+	objectOps []objectOp
 }
 
 func (l *load) end() {
@@ -66,9 +67,9 @@ func (l *load) client(id int, r *rand.Rand, pause time.Duration) {
 		}
 		if err != nil {
 			for i := range ops {
-				ops[i].refused = strings.Contains(err.Error(), "connection error: desc = \"transport: Error while dialing")
+				ops[i].refused = neverSent(err)
 			}
-			time.Sleep(20 * time.Millisecond)
+			time.Sleep(errorPause)
 		}
 		for _, o := range ops {
 			if o.known && o.kind != serialized {
