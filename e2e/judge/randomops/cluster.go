@@ -59,6 +59,7 @@ type cluster struct {
 	model    model
 	members  [maxMembers]member
 	history  workload.History
+	counts   counts
 	// targets are the members that the writers use: all that are running, healthy or not.
 	targets     atomic.Pointer[[]*harness.Node]
 	stopWriters func()

@@ -11,7 +11,7 @@ import (
 var kinds = []*operationKind{
 	restartMember, startMember, swapServer, stopMember, crashAll, moveLeader,
 	upgradeMember, revertMember, downgradeCluster,
-	addMember, promoteMember, removeMember,
+	addMember, promoteMember, removeMember, resetFlags,
 	fillDisk, freeDisk, defragment, bulkWrite,
 	startOnCopy, copyBack, rollBack, restoreSnapshot,
 	freezeClient, compact, failTransaction, grantLeases,
@@ -26,12 +26,12 @@ func kindNamed(name string) *operationKind {
 	return nil
 }
 
-// parseExcluded parses a list of kinds, separated by commas. Kinds without a family cannot be excluded, since generate
-// needs them to make progress in every state.
+// parseExcluded parses a list of kinds, separated by commas. restart, start and free cannot be excluded: in every
+// state one of them is allowed, so that generate makes progress.
 func parseExcluded(list string) (excluded []*operationKind, err error) {
 	for _, name := range strings.FieldsFunc(list, func(r rune) bool { return r == ',' }) {
 		kind := kindNamed(name)
-		if kind == nil || kind.family == "" {
+		if kind == nil || kind == createCluster || kind == restartMember || kind == startMember || kind == freeDisk {
 			return nil, fmt.Errorf("%q is not an operation that can be left out", name)
 		}
 		excluded = append(excluded, kind)
@@ -39,51 +39,55 @@ func parseExcluded(list string) (excluded []*operationKind, err error) {
 	return excluded, nil
 }
 
+// A sequence consists of phases, each of which draws from one or two families of operations. Several related operations
+// in a row, such as two new learners and a promotion, reach states that an even mix of all operations rarely does.
 const (
-	// familyPercent is the chance that a seed enables a family of operations. A seed that leaves some families out
-	// repeats the others more often, and so reaches states that an even mix of all operations rarely does.
-	familyPercent = 45
-	minFamilies   = 2
+	maxPhaseLength = 5
+	// secondFamilyPercent of the phases have two families.
+	secondFamilyPercent = 35
+	// drawsPerPhase bounds the kinds that a phase tries, since a state may allow none of them.
+	drawsPerPhase = 8
 	// drawsPerKind bounds the search for a member and options with which a kind of operation is allowed.
 	drawsPerKind = 20
 )
+
+// families are drawn with equal probability. Two are listed twice: membership changes build on each other, and
+// restarts expose what other operations left on disk.
+var families = []string{"restart", "restart", "outage", "version", "membership", "membership", "disk", "copy", "restore", "client"}
 
 // generate returns the sequence of a seed: the creation of a cluster, followed by the given number of operations.
 // Kinds in excluded are left out.
 func generate(seed int64, length int, excluded []*operationKind) sequence {
 	random := rand.New(rand.NewSource(seed))
-	weighted := slices.DeleteFunc(enabledKinds(random), func(kind *operationKind) bool { return slices.Contains(excluded, kind) })
 	var m model
 	var operations sequence
-	for len(operations) <= length {
-		kind := createCluster
-		if len(operations) > 0 {
-			kind = weighted[random.Intn(len(weighted))]
-		}
+	appendAllowed := func(kind *operationKind) {
 		for range drawsPerKind {
 			if op := draw(kind, random); m.allows(op) {
 				m.apply(op)
 				operations = append(operations, op)
-				break
+				return
 			}
+		}
+	}
+	appendAllowed(createCluster)
+	for len(operations) <= length {
+		weighted, end := phaseKinds(random, excluded), min(len(operations)+1+random.Intn(maxPhaseLength), 1+length)
+		for draws := 0; draws < drawsPerPhase && len(operations) < end; draws++ {
+			appendAllowed(weighted[random.Intn(len(weighted))])
 		}
 	}
 	return operations
 }
 
-// enabledKinds picks the families of a seed and returns their kinds, each repeated as often as its weight says.
-func enabledKinds(random *rand.Rand) (weighted []*operationKind) {
-	var families, enabled []string
-	for _, kind := range kinds {
-		if kind.family != "" && !slices.Contains(families, kind.family) {
-			families = append(families, kind.family)
-		}
-	}
-	for len(enabled) < minFamilies {
-		enabled = slices.DeleteFunc(slices.Clone(families), func(string) bool { return random.Intn(100) >= familyPercent })
+// phaseKinds picks the families of a phase and returns their kinds, each repeated as often as its weight says.
+func phaseKinds(random *rand.Rand, excluded []*operationKind) (weighted []*operationKind) {
+	enabled := []string{"", families[random.Intn(len(families))]}
+	if random.Intn(100) < secondFamilyPercent {
+		enabled = append(enabled, families[random.Intn(len(families))])
 	}
 	for _, kind := range kinds {
-		if kind.family == "" || slices.Contains(enabled, kind.family) {
+		if slices.Contains(enabled, kind.family) && !slices.Contains(excluded, kind) {
 			for range kind.weight {
 				weighted = append(weighted, kind)
 			}

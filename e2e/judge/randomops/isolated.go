@@ -29,12 +29,14 @@ func (c *cluster) checkStartsWhereEtcdDoes(index int, dir string, mark workload.
 	copyTree(dir, untouched)
 	rusdErr := c.serveIsolated(index, rusd, dir, mark)
 	if rusdErr == nil {
+		c.counts.CopiesServed++
 		return true
 	}
 	forEtcd := c.scratchPath("for-etcd")
 	copyTree(untouched, forEtcd)
 	if etcdErr := c.serveIsolated(index, etcd, forEtcd, mark); etcdErr != nil {
 		fmt.Printf("neither server can use the copy.\nrusd: %v\netcd: %v\n", rusdErr, etcdErr)
+		c.counts.CopiesUnusable++
 		return false
 	}
 	copyTree(untouched, filepath.Join(c.dir, "copy.data"))

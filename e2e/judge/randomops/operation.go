@@ -19,7 +19,7 @@ type operation struct {
 // operationKind defines an operation: when it is allowed, what it does to the model and how it is carried out.
 type operationKind struct {
 	name string
-	// family groups the kinds that a seed enables or disables together. Kinds without one are always enabled.
+	// family groups the kinds that a phase of a sequence draws from. Kinds without one are part of every phase.
 	family    string
 	weight    int
 	hasMember bool

@@ -64,7 +64,7 @@ func (m *member) fillDisk(leaveBytes int64) error {
 
 // freeDisk releases the space that fillDisk took, either under the running member or while it is stopped.
 var freeDisk = &operationKind{
-	name: "free", family: "disk", weight: 5, hasMember: true,
+	name: "free", weight: 2, hasMember: true,
 	options: []option{{"restart", []string{"no", "no", "yes"}}},
 	allowed: func(m *model, op operation) bool { return m.members[op.member].diskFull },
 	apply: func(m *model, op operation) {
@@ -107,7 +107,7 @@ var defragment = &operationKind{
 // bulkWrite makes the database large enough for snapshots and defragmentations to need space, and for a frozen client's
 // buffers to fill.
 var bulkWrite = &operationKind{
-	name: "bulk-write", weight: 1,
+	name: "bulk-write", family: "disk", weight: 2,
 	allowed: func(m *model, _ operation) bool { return m.acceptsWrites() && m.bulkWrites < maxBulkWrites },
 	apply:   func(m *model, _ operation) { m.bulkWrites++ },
 	execute: func(c *cluster, _ *model, _ operation) {

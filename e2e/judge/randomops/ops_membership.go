@@ -16,7 +16,7 @@ import (
 
 // addMember adds a member and starts it on an empty directory, with the flags of the first member.
 var addMember = &operationKind{
-	name: "add", family: "membership", weight: 9, hasMember: true,
+	name: "add", family: "membership", weight: 8, hasMember: true,
 	options: []option{{"as", []string{"learner", "learner", "learner", "voter"}}, {"server", []string{rusd, rusd, etcd}}},
 	allowed: func(m *model, op operation) bool {
 		// A member with a full disk may give the new one an outdated member list, on which etcd's join fails.

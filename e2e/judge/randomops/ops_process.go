@@ -19,7 +19,7 @@ var stopOption = option{"stop", []string{"term", "kill"}}
 var flagOptions = []option{
 	{"snapshot-count", []string{"100000", "100000", "200", "20"}},
 	{"catch-up", []string{"5000", "5"}},
-	{"max-learners", []string{"1", "1", "2", "3"}},
+	{"max-learners", []string{"1", "2", "3"}},
 	{"quota-gib", []string{"2", "2", "4"}},
 }
 
@@ -54,7 +54,7 @@ var createCluster = &operationKind{
 
 // restartMember restarts a member with other flags.
 var restartMember = &operationKind{
-	name: "restart", weight: 5, hasMember: true,
+	name: "restart", family: "restart", weight: 6, hasMember: true,
 	options: append([]option{stopOption}, flagOptions...),
 	allowed: func(m *model, op operation) bool { return canRestartAs(m, op, m.members[op.member].server) },
 	apply: func(m *model, op operation) {
@@ -66,7 +66,7 @@ var restartMember = &operationKind{
 
 // swapServer restarts a rusd as etcd or an etcd as rusd, on the same directory and with other flags.
 var swapServer = &operationKind{
-	name: "swap", family: "swap", weight: 6, hasMember: true,
+	name: "swap", family: "restart", weight: 6, hasMember: true,
 	options: restartMember.options,
 	allowed: func(m *model, op operation) bool {
 		return canRestartAs(m, op, otherServer(m.members[op.member].server))
@@ -104,6 +104,32 @@ func executeRestart(c *cluster, _ *model, op operation) {
 	c.start(op.member)
 }
 
+// resetFlags takes the flags back to their defaults by a rolling restart, as operators do when a cluster has finished
+// growing. The defaults are those of flagOptions.
+var resetFlags = &operationKind{
+	name: "reset-flags", family: "membership", weight: 3,
+	allowed: func(m *model, _ operation) bool {
+		defaults := flagsOf(operation{kind: restartMember})
+		return m.allHealthy() && m.count(isLearner) <= defaults.maxLearners && m.mostLearners > 0 &&
+			m.count(func(member *memberModel) bool { return member.memberFlags != defaults }) > 0
+	},
+	apply: func(m *model, _ operation) {
+		for _, i := range m.indexes(isMember) {
+			m.members[i].memberFlags = flagsOf(operation{kind: restartMember})
+		}
+	},
+	execute: func(c *cluster, _ *model, _ operation) { c.rollingRestart("term") },
+}
+
+// rollingRestart restarts one member after the other, and waits in between until the cluster accepts writes.
+func (c *cluster) rollingRestart(how string) {
+	for _, i := range c.model.indexes(isMember) {
+		c.stop(i, how)
+		c.start(i)
+		c.checkWrites()
+	}
+}
+
 var stopMember = &operationKind{
 	name: "stop", family: "outage", weight: 4, hasMember: true,
 	options: []option{stopOption},
@@ -113,7 +139,7 @@ var stopMember = &operationKind{
 }
 
 var startMember = &operationKind{
-	name: "start", weight: 6, hasMember: true,
+	name: "start", weight: 3, hasMember: true,
 	allowed: func(m *model, op operation) bool {
 		member := &m.members[op.member]
 		return isMember(member) && !member.running && !(member.server == etcd && member.diskFull)

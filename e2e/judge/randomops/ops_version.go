@@ -57,10 +57,7 @@ var downgradeCluster = &operationKind{
 			return nil // an earlier attempt has succeeded
 		})
 		c.awaitVersion(target)
-		for _, i := range c.model.indexes(isMember) {
-			executeRestart(c, nil, operation{kind: op.kind, member: i, options: op.options})
-			c.checkWrites()
-		}
+		c.rollingRestart(op.option("stop"))
 		// The leader ends the downgrade once it has seen all members at the target version.
 		c.await(checkOperation, func() error {
 			err := c.requestDowngrade(pb.DowngradeRequest_VALIDATE, target-1)

@@ -30,8 +30,20 @@ type outcome struct {
 	Detail string
 	// Played is the number of operations that had begun.
 	Played int
-	// Writes is the number of acknowledged writes.
-	Writes int
+	counts
+}
+
+// counts show how much the checks had to go on.
+type counts struct {
+	Writes int // acknowledged
+	// CopiesServed counts the copies on which rusd served the right data, CopiesUnusable those on which neither server did.
+	CopiesServed, CopiesUnusable int
+}
+
+func (c *counts) add(other counts) {
+	c.Writes += other.Writes
+	c.CopiesServed += other.CopiesServed
+	c.CopiesUnusable += other.CopiesUnusable
 }
 
 func (o outcome) failed() bool { return o.Check != "" }
@@ -88,6 +100,7 @@ func playHere(c *cluster, operations sequence) {
 		c.checkAll()
 		c.checkNoStoreDiffered()
 	})
+	result.counts = c.counts
 	result.Writes = int(c.history.Now())
 	if err != nil {
 		result.Check, result.Detail = checkOperation, err.Error()

@@ -98,14 +98,16 @@ func findPrograms(f *harness.Flags) programs {
 // playAll plays every sequence, prints a line for each and a summary, and returns those that failed.
 func playAll(p *player, names []string, sequences []sequence, jobs int) (failures []failedRun) {
 	var mu sync.Mutex
-	var played, writes int
+	var played int
+	var total counts
 	began := time.Now()
 	harness.Parallel(jobs, len(sequences), func(i int) {
 		dir, start := filepath.Join(harness.TempDir(), names[i]), time.Now()
 		result := p.play(sequences[i], dir)
 		mu.Lock()
 		defer mu.Unlock()
-		played, writes = played+result.Played-1, writes+result.Writes
+		played += result.Played - 1
+		total.add(result.counts)
 		if !result.failed() {
 			fmt.Printf("%s: ok, %d writes, %.1f s\n", names[i], result.Writes, time.Since(start).Seconds())
 			return
@@ -115,8 +117,8 @@ func playAll(p *player, names []string, sequences []sequence, jobs int) (failure
 		printFailure(names[i], sequences[i], result)
 		fmt.Println("  logs and data:", dir)
 	})
-	fmt.Printf("%d sequences, %d failed; %d operations, %d acknowledged writes, %v\n",
-		len(sequences), len(failures), played, writes, time.Since(began).Round(time.Second))
+	fmt.Printf("%d sequences, %d failed; %d operations, %d acknowledged writes, %d copies served, %d that neither server could use; %v\n",
+		len(sequences), len(failures), played, total.Writes, total.CopiesServed, total.CopiesUnusable, time.Since(began).Round(time.Second))
 	return failures
 }
 
