@@ -20,12 +20,14 @@ var (
 	permissionNotGranted = rpctypes.ErrPermissionNotGranted.Error()
 )
 
-// authRequests act on one user and one role, both named after the object. They are drawn with equal probability, and
-// those that build state or read it are listed twice.
-var authRequests = []*objectRequest{
-	roleAdd, roleAdd, roleDelete, roleGet, roleGet, grantRead, grantWrite, revokePermission,
-	userAdd, userAdd, userDelete, userGet, userGet, grantRole, grantRole, revokeRole,
-}
+// These requests act on one user and one role, both named after the object. They are drawn with equal probability, so
+// those that build state are listed twice.
+var (
+	authChanges = []*objectRequest{
+		roleAdd, roleAdd, roleDelete, grantRead, grantWrite, revokePermission, userAdd, userAdd, userDelete, grantRole, grantRole, revokeRole,
+	}
+	authReads = []*objectRequest{userGet, roleGet}
+)
 
 var userAdd = &objectRequest{
 	name: "UserAdd",

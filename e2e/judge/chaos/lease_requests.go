@@ -20,8 +20,11 @@ const (
 	keyAbsent  = "key absent"
 )
 
-// leaseRequests are drawn with equal probability.
-var leaseRequests = []*objectRequest{leaseGrant, leaseRevoke, leaseTimeToLive, leaseKeepAlive, putWithLease, getLeasedKey}
+// Requests are drawn from these lists with equal probability.
+var (
+	leaseChanges = []*objectRequest{leaseGrant, leaseGrant, leaseRevoke, leaseRevoke, putWithLease}
+	leaseReads   = []*objectRequest{leaseTimeToLive, leaseKeepAlive, getLeasedKey}
+)
 
 var leaseGrant = &objectRequest{
 	name:  "LeaseGrant",

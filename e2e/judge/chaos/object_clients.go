@@ -15,14 +15,11 @@ import (
 )
 
 const (
-	// burstLength requests go to one object through one member without a pause, so that a read follows the change that it
-	// must observe as closely as it can.
-	burstLength = 3
-	// burstPauseFactor is the pause between bursts, in pauses of a key-value client.
-	burstPauseFactor = 4
-	// requestsPerObject are sent before the clients move on to a new object. Short histories are quick to check even if
+	// changesPerObject are sent before the clients move on to a new object. Short histories are quick to check even if
 	// many outcomes are unknown.
-	requestsPerObject = 30
+	changesPerObject = 15
+	// otherMemberPercent of the reads go to a member that is drawn anew.
+	otherMemberPercent = 30
 	// errorPause keeps a client from spinning while a member is down.
 	errorPause = 20 * time.Millisecond
 )
@@ -37,45 +34,50 @@ func (id objectID) key() []byte { return []byte("objects/" + id.name()) }
 
 // objectFamily is the leases, or the users and roles, of a whole run.
 type objectFamily struct {
-	name     string
-	requests []*objectRequest
-	// sent counts requests. All clients derive the current object from it, so that they contend for the same one.
+	name           string
+	changes, reads []*objectRequest
+	// sent counts changes. All clients derive the current object from it, so that they contend for the same one.
 	sent atomic.Int64
 }
 
 func newObjectFamilies() []*objectFamily {
-	return []*objectFamily{{name: "lease", requests: leaseRequests}, {name: "user and role", requests: authRequests}}
+	return []*objectFamily{
+		{name: "lease", changes: leaseChanges, reads: leaseReads},
+		{name: "user and role", changes: authChanges, reads: authReads},
+	}
 }
 
-// nextBurst returns the object for a burst of requests.
-func (f *objectFamily) nextBurst() objectID {
-	return objectID(1 + (f.sent.Add(burstLength)-burstLength)/requestsPerObject)
-}
+// nextObject returns the object for the next change.
+func (f *objectFamily) nextObject() objectID { return objectID(1 + f.sent.Add(1)/changesPerObject) }
 
 // skipToNewObject makes the next request go to an object that has no history.
-func (f *objectFamily) skipToNewObject() { f.sent.Add(requestsPerObject) }
+func (f *objectFamily) skipToNewObject() { f.sent.Add(changesPerObject) }
 
 // definiteErrors are the errors that say that a request was applied and changed nothing.
 var definiteErrors = []string{
 	leaseNotFound, leaseExists, userNotFound, userExists, roleNotFound, roleExists, roleNotGranted, permissionNotGranted,
 }
 
-// objectClient sends bursts of requests to the objects of a family until the load ends.
+// objectClient changes the objects of a family until the load ends. A read follows each change at once, usually through the
+// same member, since a member that has just acknowledged a change is the first that could contradict itself.
 func (l *load) objectClient(client int, family *objectFamily, r *rand.Rand, pause time.Duration) {
 	defer l.wg.Done()
 	for {
 		select {
 		case <-l.stop:
 			return
-		case <-time.After(time.Duration(r.Int63n(int64(2*burstPauseFactor*pause) + 1))):
+		case <-time.After(time.Duration(r.Int63n(int64(2*pause) + 1))):
 		}
 		members := l.c.members()
-		member, id := members[r.Intn(len(members))], family.nextBurst()
-		for range burstLength {
-			op := objectOp{client: client, object: fmt.Sprintf("%s %d", family.name, id), request: family.requests[r.Intn(len(family.requests))]}
+		member, id := members[r.Intn(len(members))], family.nextObject()
+		for _, requests := range [][]*objectRequest{family.changes, family.reads} {
+			op := objectOp{client: client, object: fmt.Sprintf("%s %d", family.name, id), request: requests[r.Intn(len(requests))]}
 			if !l.sendObjectOp(op, id, member) {
 				time.Sleep(errorPause)
 				break
+			}
+			if r.Intn(100) < otherMemberPercent {
+				member = members[r.Intn(len(members))]
 			}
 		}
 	}

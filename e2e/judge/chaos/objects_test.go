@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"math/rand"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -71,10 +72,10 @@ func TestCheckObjectsOnSequentialHistories(t *testing.T) {
 func TestCheckObjectsAcceptsOverlappingRequests(t *testing.T) {
 	for seed := range int64(50) {
 		r := rand.New(rand.NewSource(seed))
-		requests := [][]*objectRequest{leaseRequests, authRequests}[seed%2]
+		requests := [][]*objectRequest{slices.Concat(leaseChanges, leaseReads), slices.Concat(authChanges, authReads)}[seed%2]
 		var state objectState
 		var ops []objectOp
-		for i := range int64(requestsPerObject) {
+		for i := range int64(2 * changesPerObject) {
 			op := objectOp{object: "tested", request: requests[r.Intn(len(requests))], term: testTerm, call: 10*i - r.Int63n(25), ret: 10*i + r.Int63n(25)}
 			if answered := r.Intn(6) > 0; answered {
 				op.outcome = op.request.apply(&state)
