@@ -160,7 +160,7 @@ func (t *trial) keepData() {
 	harness.KeepLogs = true
 	for _, node := range t.nodes {
 		node.Kill()
-		if _, err := harness.RunTool("cp", "-a", node.Dir, filepath.Join(node.Cwd, node.Name+".data")); err != nil {
+		if _, err := harness.RunTool("cp", "-a", "--sparse=always", node.Dir, filepath.Join(node.Cwd, node.Name+".data")); err != nil {
 			fmt.Println("the data directory was not kept:", err)
 		}
 	}

@@ -220,7 +220,7 @@ func (c *cluster) keepData() {
 	c.stopAll("kill")
 	for i := range c.members {
 		if node := c.members[i].node; node.Pid() != 0 {
-			harness.RunTool("cp", "-a", node.Dir, filepath.Join(c.dir, node.Name+".data"))
+			harness.RunTool("cp", "-a", "--sparse=always", node.Dir, filepath.Join(c.dir, node.Name+".data"))
 		}
 	}
 }

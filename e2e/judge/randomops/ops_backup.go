@@ -60,7 +60,7 @@ var copyBack = &operationKind{
 		c.stopWriters()
 		c.stop(op.member, op.option("stop"))
 		copyTree(dir, original)
-		step.Get(harness.RunTool("cp", "-r", backup+"/.", dir))
+		step.Get(harness.RunTool("cp", "-r", "--sparse=always", backup+"/.", dir))
 		if c.checkStartsWhereEtcdDoes(op.member, dir, member.verifiedAt) {
 			c.history.ForgetAfter(member.verifiedAt)
 		} else {
@@ -205,9 +205,9 @@ func copyFileByFile(from, to, order string) {
 			copyFileByFile(source, target, order)
 			continue
 		}
-		if _, err := harness.RunTool("cp", source, target); err != nil {
+		if _, err := harness.RunTool("cp", "--sparse=always", source, target); err != nil {
 			if _, statErr := os.Stat(source); !errors.Is(statErr, fs.ErrNotExist) {
-				step.Get(harness.RunTool("cp", source, target)) // it was replaced under cp
+				step.Get(harness.RunTool("cp", "--sparse=always", source, target)) // it was replaced under cp
 			}
 		}
 		time.Sleep(copyPause)
@@ -215,7 +215,7 @@ func copyFileByFile(from, to, order string) {
 }
 
 // copyTree copies a directory that is not changing.
-func copyTree(from, to string) { step.Get(harness.RunTool("cp", "-a", from, to)) }
+func copyTree(from, to string) { step.Get(harness.RunTool("cp", "-a", "--sparse=always", from, to)) }
 
 func replaceTree(from, to string) {
 	step.Must(os.RemoveAll(to))
