@@ -58,8 +58,6 @@ func (c *cluster) checkAll() {
 	c.checkProcesses()
 	if c.model.hasHealthyQuorum() {
 		c.awaitMembership(c.model.indexes((*memberModel).healthy))
-	}
-	if c.model.acceptsWrites() {
 		c.checkWrites()
 	}
 	if c.model.allHealthy() {

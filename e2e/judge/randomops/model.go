@@ -59,8 +59,6 @@ type memberModel struct {
 	diskFull bool
 	// startedOnFullDisk is set while the member's last start may have failed for lack of space.
 	startedOnFullDisk bool
-	// mayHoldAlarm is set if the quorum needed the member while its disk was full, so that it may have raised NOSPACE.
-	mayHoldAlarm bool
 }
 
 func (m *memberModel) healthy() bool { return m.running && !m.diskFull }
@@ -88,23 +86,6 @@ func (m *model) apply(op operation) {
 	}
 	m.versionChanged = m.versionChanged || op.kind != createCluster && m.clusterVersion() != previousVersion
 	m.mostLearners = max(m.mostLearners, m.count(isLearner))
-	m.updateAlarms()
-}
-
-// updateAlarms tracks which members may have raised NOSPACE for their disks.
-func (m *model) updateAlarms() {
-	hasQuorum := m.hasHealthyQuorum()
-	for i := range m.members {
-		member := &m.members[i]
-		switch {
-		case !member.running:
-		case member.diskFull && !hasQuorum && member.role == voter && member.server == rusd:
-			member.mayHoldAlarm = true
-		case !member.startedOnFullDisk:
-			// The cause has ended, and the member is there to notice.
-			member.mayHoldAlarm = false
-		}
-	}
 }
 
 func isMember(m *memberModel) bool       { return m.role != absent }
@@ -113,7 +94,6 @@ func isLearner(m *memberModel) bool      { return m.role == learner }
 func isHealthyVoter(m *memberModel) bool { return m.role == voter && m.healthy() }
 func runsEtcd(m *memberModel) bool       { return m.server == etcd }
 func hasFullDisk(m *memberModel) bool    { return m.diskFull }
-func mayHoldAlarm(m *memberModel) bool   { return m.mayHoldAlarm }
 
 // indexes returns the members that satisfy the condition.
 func (m *model) indexes(condition func(*memberModel) bool) (indexes []int) {
@@ -129,13 +109,9 @@ func (m *model) count(condition func(*memberModel) bool) int { return len(m.inde
 
 func (m *model) hasHealthyQuorum() bool { return m.count(isHealthyVoter) > m.count(isVoter)/2 }
 
-// acceptsWrites reports whether puts must succeed: a healthy quorum is there, and no member that may have left an alarm
-// behind is down.
-func (m *model) acceptsWrites() bool { return m.hasHealthyQuorum() && m.count(mayHoldAlarm) == 0 }
-
 // servesWrites reports whether a member must accept puts.
 func (m *model) servesWrites(index int) bool {
-	return m.acceptsWrites() && isHealthyVoter(&m.members[index])
+	return m.hasHealthyQuorum() && isHealthyVoter(&m.members[index])
 }
 
 func (m *model) allHealthy() bool { return m.count((*memberModel).healthy) == m.count(isMember) }

@@ -172,9 +172,6 @@ func executeRestore(c *cluster, before *model, op operation) {
 	}
 	c.startAll()
 	c.startWriters()
-	if before.count(mayHoldAlarm) > 0 {
-		c.disarmForEtcd()
-	}
 	for _, node := range c.nodesOf(c.model.readers()) {
 		if len(c.read(node, &pb.RangeRequest{Key: []byte(afterBackupKey)}).Kvs) > 0 {
 			fail(checkLostWrite, "%s was restored and has a key that was written after the snapshot", node.Name)

@@ -108,7 +108,7 @@ var defragment = &operationKind{
 // buffers to fill.
 var bulkWrite = &operationKind{
 	name: "bulk-write", family: "disk", weight: 2,
-	allowed: func(m *model, _ operation) bool { return m.acceptsWrites() && m.bulkWrites < maxBulkWrites },
+	allowed: func(m *model, _ operation) bool { return m.hasHealthyQuorum() && m.bulkWrites < maxBulkWrites },
 	apply:   func(m *model, _ operation) { m.bulkWrites++ },
 	execute: func(c *cluster, _ *model, _ operation) {
 		value := make([]byte, bulkValueBytes)
@@ -118,22 +118,4 @@ var bulkWrite = &operationKind{
 			c.put(c.anyReader(), key, value)
 		}
 	},
-}
-
-// disarmForEtcd clears the alarms if the cluster has an etcd member. Only rusd ends a disk alarm whose member is gone,
-// so this is the operator's job in a mixed cluster.
-func (c *cluster) disarmForEtcd() {
-	if c.model.count(runsEtcd) == 0 {
-		return
-	}
-	c.await(checkOperation, func() error {
-		raised, err := call[*pb.AlarmResponse](c.anyReader(), &pb.AlarmRequest{Action: pb.AlarmRequest_GET})
-		for _, alarm := range raised.GetAlarms() {
-			if err == nil && alarm.Alarm == pb.AlarmType_NOSPACE {
-				request := &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: alarm.MemberID, Alarm: alarm.Alarm}
-				_, err = call[*pb.AlarmResponse](c.anyReader(), request)
-			}
-		}
-		return err
-	})
 }

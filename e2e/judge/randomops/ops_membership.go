@@ -20,7 +20,7 @@ var addMember = &operationKind{
 	options: []option{{"as", []string{"learner", "learner", "learner", "voter"}}, {"server", []string{rusd, rusd, etcd}}},
 	allowed: func(m *model, op operation) bool {
 		// A member with a full disk may give the new one an outdated member list, on which etcd's join fails.
-		if isMember(&m.members[op.member]) || !m.acceptsWrites() || m.count(hasFullDisk) > 0 {
+		if isMember(&m.members[op.member]) || !m.hasHealthyQuorum() || m.count(hasFullDisk) > 0 {
 			return false
 		}
 		// A new etcd replays the log, and exits at entries that a member of another version wrote.
@@ -59,7 +59,7 @@ var promoteMember = &operationKind{
 	name: "promote", family: "membership", weight: 4, hasMember: true,
 	allowed: func(m *model, op operation) bool {
 		member := &m.members[op.member]
-		return isLearner(member) && member.healthy() && m.acceptsWrites()
+		return isLearner(member) && member.healthy() && m.hasHealthyQuorum()
 	},
 	apply: func(m *model, op operation) { m.members[op.member].role = voter },
 	execute: func(c *cluster, before *model, op operation) {
@@ -76,13 +76,8 @@ var removeMember = &operationKind{
 		after.members[op.member] = memberModel{}
 		return isMember(&m.members[op.member]) && m.hasHealthyQuorum() && after.hasHealthyQuorum()
 	},
-	apply: func(m *model, op operation) { m.members[op.member] = memberModel{} },
-	execute: func(c *cluster, before *model, op operation) {
-		c.remove(op.member, c.anyReader())
-		if before.members[op.member].mayHoldAlarm {
-			c.disarmForEtcd()
-		}
-	},
+	apply:   func(m *model, op operation) { m.members[op.member] = memberModel{} },
+	execute: func(c *cluster, _ *model, op operation) { c.remove(op.member, c.anyReader()) },
 }
 
 func (c *cluster) remove(index int, through *harness.Node) {

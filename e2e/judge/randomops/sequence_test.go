@@ -59,7 +59,7 @@ func TestRecoveryEndsWithAHealthyCluster(t *testing.T) {
 	for seed := range int64(testSeeds) {
 		operations := generate(seed, testLength, nil)
 		recovered := mustParse(t, append(operations, modelAfter(operations).recovery()...).String())
-		if m := modelAfter(recovered); !m.allHealthy() || !m.acceptsWrites() {
+		if m := modelAfter(recovered); !m.allHealthy() || !m.hasHealthyQuorum() {
 			t.Errorf("after %q: %+v", recovered, m)
 		}
 	}
@@ -95,19 +95,18 @@ func TestParseSequenceRejectsInvalidText(t *testing.T) {
 func TestModelExpectsWritesFromAHealthyQuorum(t *testing.T) {
 	const three = "cluster servers=rusd,rusd,rusd; "
 	for text, want := range map[string]bool{
-		"cluster; fill m1":                                         false,
-		"cluster; fill m1; free m1":                                true,
-		"cluster; add m2; fill m2":                                 true,
-		three + "fill m1":                                          true,
-		three + "fill m1; stop m1":                                 true,
-		three + "stop m1; stop m2":                                 false,
-		three + "stop m2; fill m1":                                 false,
-		three + "stop m2; fill m1; start m2":                       true,
-		three + "fill m1; fill m2; restart m1; free m2":            false,
-		three + "fill m1; fill m2; restart m1; free m2; remove m1": true,
+		"cluster; fill m1":                              false,
+		"cluster; fill m1; free m1":                     true,
+		"cluster; add m2; fill m2":                      true,
+		three + "fill m1":                               true,
+		three + "fill m1; stop m1":                      true,
+		three + "stop m1; stop m2":                      false,
+		three + "stop m2; fill m1":                      false,
+		three + "stop m2; fill m1; start m2":            true,
+		three + "fill m1; fill m2; restart m1; free m2": true,
 	} {
-		if got := modelAfter(mustParse(t, text)).acceptsWrites(); got != want {
-			t.Errorf("after %q: acceptsWrites is %v", text, got)
+		if got := modelAfter(mustParse(t, text)).hasHealthyQuorum(); got != want {
+			t.Errorf("after %q: hasHealthyQuorum is %v", text, got)
 		}
 	}
 }
