@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand"
 	"os"
-	"strconv"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -19,6 +18,8 @@ import (
 const (
 	// fullDiskTime is how long the load runs after a fill, so that the member notices before the checks begin.
 	fullDiskTime = 1500 * time.Millisecond
+	// lastFillStepBytes is more than a member writes during one allocation.
+	lastFillStepBytes = 2 << 20
 
 	// A bulk write adds bulkValues values of bulkValueBytes. maxBulkWrites of them fit on a disk, with a second copy.
 	bulkValues     = 12
@@ -46,20 +47,30 @@ var fillDisk = &operationKind{
 	},
 }
 
+// fillDisk grows the filler file until leaveBytes are free. A large allocation takes long and fails as a whole if the
+// member takes a page meanwhile, so the last bytes are taken in a small step of their own.
 func (m *member) fillDisk(leaveBytes int64) error {
-	var disk unix.Statfs_t
-	if err := unix.Statfs(m.disk, &disk); err != nil {
-		return err
+	for {
+		var disk unix.Statfs_t
+		if err := unix.Statfs(m.disk, &disk); err != nil {
+			return err
+		}
+		if size := int64(disk.Blocks) * int64(disk.Bsize); size != memberDiskBytes {
+			step.Failf("refusing to fill %s: a file system of %d bytes is not the test's tmpfs", m.disk, size)
+		}
+		excess := int64(disk.Bavail)*int64(disk.Bsize) - leaveBytes
+		if excess <= 0 {
+			return nil
+		}
+		var offset int64
+		if filler, err := os.Stat(m.fillerPath()); err == nil {
+			offset = filler.Size()
+		}
+		length := max(excess-lastFillStepBytes, min(excess, lastFillStepBytes))
+		if _, err := harness.RunTool("fallocate", "--offset", fmt.Sprint(offset), "--length", fmt.Sprint(length), m.fillerPath()); err != nil {
+			return err
+		}
 	}
-	if size := int64(disk.Blocks) * int64(disk.Bsize); size != memberDiskBytes {
-		step.Failf("refusing to fill %s: a file system of %d bytes is not the test's tmpfs", m.disk, size)
-	}
-	excess := int64(disk.Bavail)*int64(disk.Bsize) - leaveBytes
-	if excess <= 0 {
-		return nil
-	}
-	_, err := harness.RunTool("fallocate", "--length", strconv.FormatInt(excess, 10), m.fillerPath())
-	return err
 }
 
 // freeDisk releases the space that fillDisk took, either under the running member or while it is stopped.

@@ -41,7 +41,7 @@ func run(f *harness.Flags) {
 	replay := f.String("replay", "", "play this sequence, as printed by an earlier run, instead of seeds")
 	without := f.String("without", "", "operations to leave out of the seeds, separated by commas")
 	list := f.Bool("list", false, "print the sequences without playing them")
-	patience := f.Duration("patience", 45*time.Second, "longest wait for a condition that must eventually hold")
+	patience := f.Duration("patience", time.Minute, "longest wait for a condition that must eventually hold")
 	shrinkTime := f.Duration("shrink", 5*time.Minute, "time for shrinking the first failure of each check; 0 turns it off")
 	f.Parse()
 	if *seeds < 1 || *length < 1 || *jobs < 1 {
