@@ -40,6 +40,15 @@ pub struct Minor {
     pub checks_sort_options: bool,
     /// The Maintenance service tells refusals in the words of the others.
     pub translates_maintenance: bool,
+    /// The ranges of a write transaction are checked on every member. Before, only the member that
+    /// proposed it checks them, and the others apply a transaction that has failed there.
+    pub checks_txn_ranges_everywhere: bool,
+    /// In a configuration file, `auto-compaction-mode` defaults to `periodic`, as the flag does.
+    pub has_default_compaction_mode: bool,
+    /// A member does not start in a cluster with more learners than `--max-learners`.
+    pub has_max_learners: bool,
+    /// A start reads the cluster version from the database, so a restored cluster has one at once.
+    pub reads_version_from_database: bool,
     /// Metrics tell how long ranges take.
     pub times_ranges: bool,
     /// Metrics tell how long a request takes from its proposal to its answer, and a message to a
@@ -64,6 +73,10 @@ static MINORS: [Minor; 3] = [
         has_range_stream: false,
         checks_sort_options: false,
         translates_maintenance: false,
+        checks_txn_ranges_everywhere: false,
+        has_default_compaction_mode: false,
+        has_max_learners: false,
+        reads_version_from_database: false,
         times_ranges: false,
         times_requests: false,
     },
@@ -82,6 +95,10 @@ static MINORS: [Minor; 3] = [
         has_range_stream: false,
         checks_sort_options: true,
         translates_maintenance: true,
+        checks_txn_ranges_everywhere: false,
+        has_default_compaction_mode: true,
+        has_max_learners: true,
+        reads_version_from_database: true,
         times_ranges: true,
         times_requests: false,
     },
@@ -100,6 +117,10 @@ static MINORS: [Minor; 3] = [
         has_range_stream: true,
         checks_sort_options: true,
         translates_maintenance: true,
+        checks_txn_ranges_everywhere: true,
+        has_default_compaction_mode: true,
+        has_max_learners: true,
+        reads_version_from_database: true,
         times_ranges: true,
         times_requests: true,
     },

@@ -100,11 +100,18 @@ fn check<'a>(v: &'a Values, notes: &mut Vec<Note>) -> Result<Checked<'a>, Config
         return Err(ConfigError::AdvertiseUnset);
     }
     let compaction_mode = match (from_file, v.is_set("auto-compaction-mode")) {
-        (true, false) => "",
+        (true, false) if !v.minor().has_default_compaction_mode => "",
         _ => v.text("auto-compaction-mode"),
     };
     if !["", "periodic", "revision"].contains(&compaction_mode) {
         return Err(format!("unknown auto-compaction-mode {compaction_mode:?}").into());
+    }
+    let retention = v.text("auto-compaction-retention");
+    if compaction_mode.is_empty() && retention.parse::<u64>().is_ok_and(|number| number > 0) {
+        notes.push(Note::warn(
+            "auto-compaction-retention has no effect without auto-compaction-mode, so compaction \
+             is off: set auto-compaction-mode to periodic or revision",
+        ));
     }
     check_experimental(v, notes)?;
     let tls_versions = tls_versions(v, from_file)?;

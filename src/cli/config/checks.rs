@@ -233,6 +233,12 @@ pub(super) fn auto_compaction(
         _ if ns <= 0 => AutoCompaction::Off,
         "revision" => AutoCompaction::Revision(ns),
         "periodic" => AutoCompaction::Periodic(clamp(ns)),
-        _ => AutoCompaction::Off,
+        // etcd v3.5.36 `v3compactor/compactor.go` New.
+        _ => {
+            return Err(ConfigError::Start(format!(
+                "unsupported compaction mode {mode:?}: auto-compaction-retention needs \
+                 auto-compaction-mode periodic or revision"
+            )));
+        }
     })
 }

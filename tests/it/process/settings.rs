@@ -93,3 +93,26 @@ async fn the_log_begins_with_all_settings() {
     let found: Vec<String> = lines(&member).iter().map(ToString::to_string).collect();
     assert_eq!(found, [first, second]);
 }
+
+#[tokio::test]
+async fn retention_in_a_file_without_a_mode_follows_the_etcd_version() {
+    for (version, retention, logged) in [
+        ("3.6", "1", r#""auto-compaction-mode":"periodic""#),
+        ("3.7", "5m", r#""auto-compaction-mode":"periodic""#),
+        ("3.5", "1", "compaction is off"),
+        ("3.5", "5m", "unsupported compaction mode"),
+    ] {
+        let mut member = super::daemon::members(1, &[]).remove(0);
+        let (file, peer) = (member.data_dir().with_extension("yaml"), &member.peer_url);
+        let (dir, client) = (member.data_dir(), format!("http://127.0.0.1:{}", member.client_port));
+        let settings = format!(
+            "data-dir: {dir:?}\nlisten-peer-urls: {peer}\nlisten-client-urls: {client}\n\
+             advertise-client-urls: {client}\nauto-compaction-retention: '{retention}'\n"
+        );
+        std::fs::write(&file, settings).unwrap();
+        member.more("--config-file", &file.to_string_lossy());
+        member.set("RUSD_ETCD_VERSION", version);
+        member.start("");
+        member.logged(logged).await;
+    }
+}
