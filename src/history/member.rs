@@ -19,12 +19,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::metadata::AsciiMetadataValue;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status, Streaming};
 
 /// The lowest key; as the end of a range, all keys.
 const LOWEST: Bytes = Bytes::from_static(b"\0");
-/// Largest message: what etcd's own clients take.
-const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
+/// Largest watch response that is taken whole: the deletion of a million keys of 250 bytes.
+const WATCH_RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// How long a member may be silent in a snapshot: it may first go through its whole store.
 pub(super) const SNAPSHOT_SILENCE_MAX: Duration = Duration::from_secs(300);
 
@@ -132,23 +132,40 @@ impl<'a> Member<'a> {
         self.ask(self.access.command_timeout, || txn.clone(), call).await
     }
 
-    /// Watches all keys, in fragments.
-    pub async fn watch(&self, start_revision: i64) -> Result<Streaming<rpc::WatchResponse>> {
+    /// Watches all keys. A response of more than [`WATCH_RESPONSE_BYTES_MAX`] fails the stream with
+    /// `OutOfRange`, or with `ResourceExhausted` if the member cannot send it.
+    ///
+    /// With `fragment` the member splits its responses. That costs etcd time in proportion to the
+    /// square of a response's events (v3.7.4 `v3rpc/watch.go` sendFragments): minutes for the
+    /// deletion of 100,000 keys.
+    pub async fn watch(
+        &self,
+        start_revision: i64,
+        fragment: bool,
+    ) -> Result<Streaming<rpc::WatchResponse>> {
         let questions = || {
             let create = rpc::WatchCreateRequest {
                 key: LOWEST,
                 range_end: LOWEST,
                 start_revision,
-                fragment: true,
+                fragment,
                 ..rpc::WatchCreateRequest::default()
             };
             let request_union = Some(rpc::watch_request::RequestUnion::CreateRequest(create));
             stream::iter([rpc::WatchRequest { request_union }]).chain(stream::pending())
         };
         let call = async |link, asked| {
-            WatchClient::new(link).max_decoding_message_size(MESSAGE_BYTES_MAX).watch(asked).await
+            WatchClient::new(link)
+                .max_decoding_message_size(WATCH_RESPONSE_BYTES_MAX)
+                .watch(asked)
+                .await
         };
         self.ask(self.access.command_timeout, questions, call).await
+    }
+
+    /// Whether a watch has failed for the size of a response.
+    pub fn is_too_large(status: &Status) -> bool {
+        matches!(status.code(), Code::OutOfRange | Code::ResourceExhausted)
     }
 
     pub async fn snapshot(&self) -> Result<Streaming<rpc::SnapshotResponse>> {

@@ -59,6 +59,9 @@ func run(f *harness.Flags) {
 		cases.Run("other", func() { j.drill(InFolder(f.Rusd), *other, *other) })
 	}
 	cases.Run("rusd", func() { j.drill(InFolder(f.Rusd), f.Rusd, etcd("3.5"), f.Rusd) })
+	cases.Run("deletion of a million keys on etcd", func() { j.largeDeletion(etcd("3.7"), 1_000_000, 32) })
+	cases.Run("deletion of a million keys on rusd", func() { j.largeDeletion(f.Rusd, 1_000_000, 32) })
+	cases.Run("deletion that needs fragments", func() { j.largeDeletion(f.Rusd, 1200, 256<<10) })
 	cases.Run("bucket", func() { j.bucket(etcd("3.7")) })
 	cases.Run("TLS, users and an old etcd", j.guarded)
 	cases.End()

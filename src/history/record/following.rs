@@ -67,6 +67,16 @@ pub struct Following<'a> {
     pub hurried: Cell<u32>,
 }
 
+/// Why a watch has to be created again.
+enum WatchEnd {
+    /// By a compaction at this revision, which is above the watch's start.
+    Compacted(i64),
+    /// A response was too large to be taken whole, so the next watch asks for fragments.
+    TooLarge,
+    /// A watch with fragments has passed such responses, so the next one does without.
+    CaughtUp,
+}
+
 /// How the reader of the watch and the writer of pieces wake each other.
 #[derive(Default)]
 struct Bells {
@@ -103,10 +113,15 @@ impl Following<'_> {
     }
 
     async fn receive(&self, bells: &Bells) -> Result<Infallible> {
+        let mut fragment = false;
         loop {
             let start = self.backlog.borrow().received();
-            let compacted = self.watch(start, bells).await?;
+            let end = self.watch(start, fragment, bells).await?;
             let mut backlog = self.backlog.borrow_mut();
+            let WatchEnd::Compacted(compacted) = end else {
+                fragment = !fragment;
+                continue;
+            };
             backlog.compacted(compacted).map_err(Ending::Broken)?;
             if compacted == backlog.end().revision {
                 // Nothing is left by which to know the cluster again.
@@ -115,9 +130,10 @@ impl Following<'_> {
         }
     }
 
-    /// Reads a watch until a compaction ends it; that one's revision, which is above `start`.
-    async fn watch(&self, start: i64, bells: &Bells) -> Result<i64> {
-        let mut watch = self.member.watch(start).await?;
+    /// Reads a watch from revision `start` on, until it has to be created again.
+    async fn watch(&self, start: i64, fragment: bool, bells: &Bells) -> Result<WatchEnd> {
+        let fragment_until = if fragment { Some(self.member.revision().await?) } else { None };
+        let mut watch = self.member.watch(start, fragment).await?;
         let mut gathered_bytes = 0;
         loop {
             let message = match watch.message().now_or_never() {
@@ -127,10 +143,13 @@ impl Following<'_> {
                     watch.message().await
                 }
             };
+            if !fragment && message.as_ref().is_err_and(Member::is_too_large) {
+                return Ok(WatchEnd::TooLarge);
+            }
             let Some(response) = message? else { break };
             gathered_bytes += response.events.iter().map(|event| event.len()).sum::<usize>();
             if response.compact_revision > start {
-                return Ok(response.compact_revision);
+                return Ok(WatchEnd::Compacted(response.compact_revision));
             }
             if response.canceled {
                 let why = format!("the watch was ended: {}", response.cancel_reason);
@@ -142,6 +161,10 @@ impl Following<'_> {
             }
             while self.backlog.borrow().is_full() {
                 bells.room.notified().await;
+            }
+            let received = self.backlog.borrow().received();
+            if !response.fragment && fragment_until.is_some_and(|until| received >= until) {
+                return Ok(WatchEnd::CaughtUp);
             }
         }
         Err(Error::Cluster("the watch was closed".to_owned()).into())
