@@ -24,6 +24,9 @@ groups:
         expr: >-
           etcd_mvcc_db_total_size_in_bytes{job="etcd"} / etcd_server_quota_backend_bytes{job="etcd"} > 0.8
         for: 10m
+      - alert: EtcdDiskFull
+        expr: rusd_disk_full{job="etcd"} > 0
+        for: 1m
       - alert: EtcdFilesNearlyUsed
         expr: process_open_fds{job="etcd"} / process_max_fds{job="etcd"} > 0.8
         for: 10m

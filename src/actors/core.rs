@@ -75,6 +75,7 @@ pub trait Node: Send + Sync + 'static {
     /// All lease ids, the first to expire first (etcd v3.5.17 `lease/lessor.go` Leases).
     fn leases(&self) -> Answer<'_, Vec<i64>>;
     fn watch(&self) -> Watching;
+    /// The alarms in the log, and NOSPACE for each full disk that the quorum depends on.
     fn alarms(&self) -> Vec<rpc::AlarmMember>;
     /// Users, changes of members, downgrades and the v2 tree: a node that has no state of its own,
     /// as in tests, is without them.
@@ -105,6 +106,8 @@ pub struct Core {
     pub transport: Transport,
     /// `--strict-reconfig-check`.
     pub strict_reconfig: bool,
+    /// `--max-learners`.
+    pub max_learners: usize,
     pub defragmenter: Defragmenter,
     /// Who owns the v2 tree, if its API is served.
     pub tree: Option<Recipient<ToStore>>,
@@ -164,6 +167,7 @@ impl Core {
 
     async fn propose_encoded(&self, id: u64, data: Vec<u8>) -> Result<Reply> {
         self.shared.require_store()?;
+        self.shared.require_active()?;
         let started = self.clock.now();
         // Raft takes no proposal in as long as there is no leader.
         let leaders = self.shared.leader_changes();
@@ -245,9 +249,19 @@ impl Core {
         Some(self.shared.members().get(leader)?.peer_urls.clone())
     }
 
-    async fn renew_here(&self, id: i64) -> Result<i64> {
+    /// [`Core::leads`] for a call about one lease. A client that is told "not found" drops its
+    /// session, so a leader that lacks the lease first confirms that no later leader has granted it.
+    async fn leads_for(&self, id: LeaseId) -> Result<()> {
         self.leads().await?;
+        if self.leases.get(id).is_none() {
+            self.linearizable_read_notify().await.map_err(|_| Error::NotLeader)?;
+        }
+        Ok(())
+    }
+
+    async fn renew_here(&self, id: i64) -> Result<i64> {
         let id = LeaseId(id);
+        self.leads_for(id).await?;
         // The table knows before anyone else of leases that are gone.
         if let Some(ttl) = self.leases.get(id)
             && self.renewals.renew(id, ttl, self.clock.now())
@@ -262,7 +276,7 @@ impl Core {
     }
 
     async fn remaining_here(&self, id: i64) -> Result<(i64, i64)> {
-        self.leads().await?;
+        self.leads_for(LeaseId(id)).await?;
         let (reply, answer) = oneshot::channel();
         self.lease_keeper.do_send(ToLeaseKeeper::Remaining { id: LeaseId(id), reply });
         // As above.
@@ -406,7 +420,9 @@ impl Node for Core {
     }
 
     fn alarms(&self) -> Vec<rpc::AlarmMember> {
-        self.shared.alarms().as_ref().clone()
+        let mut alarms = self.shared.alarms().as_ref().clone();
+        self.shared.disk().add_alarms(&mut alarms);
+        alarms
     }
 
     fn core(&self) -> Option<&Core> {

@@ -4,7 +4,7 @@
 use crate::actors::checkpointer::CheckpointerHandle;
 use crate::actors::messages::ToStore;
 use crate::base::clock::{Clock, SystemClock};
-use crate::base::threads;
+use crate::base::{pinned, threads};
 use crate::mvcc::Reader;
 use crate::obs::metrics::metrics;
 use crate::storage::engine::Current;
@@ -58,7 +58,7 @@ impl Defragmenter {
         let running = tokio::spawn(async move {
             let turn = Arc::clone(&parts.turn);
             let _turn = turn.lock().await;
-            parts.run().await
+            parts.run().await.map_err(|error| pinned::resolve(&error).into_owned())
         });
         running.await.unwrap_or_else(|error| Err(error.to_string()))
     }

@@ -1,86 +1,138 @@
-//! DiskKeeper: raises etcd's NOSPACE alarm while the member's disk is nearly full, and takes it
-//! back when there is room again. It has a thread of its own, since a disk may keep it waiting.
+//! DiskKeeper: watches the free space of this member's disk, exchanges that state with its peers,
+//! and publishes what follows from it (`cluster/space.rs`). It has a thread of its own, since a
+//! disk may keep it waiting.
 //!
-//! DEVIATION: etcd ends when its disk is full.
+//! DEVIATION: etcd exits when its disk is full.
 
+use crate::actors::messages::ToDiskKeeper;
 use crate::actors::published::Published;
-use crate::actors::rt::{Life, Restartable};
-use crate::pb::etcdserverpb::alarm_request::AlarmAction;
-use crate::storage::space;
+use crate::actors::rt::{Handles, Life, Restartable};
+use crate::base::clock::Clock;
+use crate::base::ids::MemberId;
+use crate::cluster::space::{DiskState, DiskStatus};
+use crate::obs::metrics::metrics;
+use crate::storage::space::{self, RESERVE_MARGINS, RESUME_MARGINS};
 use crate::storage::wal::Spare;
+use crate::transport::rafthttp::Transport;
+use crate::transport::rafthttp::disk_notice::DiskNotifier;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-/// Between two looks: too short for half of a segment of the log to be written.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// After so many looks a proposal counts as lost.
-const LOOKS_PER_PROPOSAL: u32 = 20;
-/// The disk is full with fewer margins (`storage/space.rs`) than the first, 32 MiB, and then until
-/// it has the second.
-const MARGINS: (u64, u64) = (4, 6);
+/// Between two checks: too short for half of a WAL segment to be written.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// How often a full member repeats its notice, and how long its peers believe one.
+const NOTICE_INTERVAL: Duration = Duration::from_millis(500);
+const NOTICE_LIFETIME: Duration = Duration::from_secs(3);
+/// How long a snapshot that did not fit keeps the disk counted as full. After that the leader may
+/// try again, since its store may have shrunk.
+const SNAPSHOT_RETRY: Duration = Duration::from_secs(60);
 
+/// What DiskKeeper works with.
+#[derive(Clone)]
+pub struct DiskKeeperDeps {
+    /// The directory of the database file.
+    pub dir: PathBuf,
+    pub spare: Arc<Spare>,
+    pub shared: Arc<Published>,
+    pub transport: Transport,
+    pub clock: Arc<dyn Clock>,
+}
+
+/// See the module.
 pub struct DiskKeeper {
-    /// Where the store is.
-    dir: PathBuf,
-    spare: Arc<Spare>,
-    shared: Arc<Published>,
-    alarm: OwnAlarm,
-}
-
-/// What is to be done about this member's alarm. One for the quota is a person's to take back.
-#[derive(Debug, Default)]
-struct OwnAlarm {
-    /// It is raised, or may yet be, because of the disk.
-    is_for_disk: bool,
-    /// What was proposed last, and how many looks ago.
-    proposed: Option<(AlarmAction, u32)>,
-}
-
-impl OwnAlarm {
-    fn look(&mut self, is_full: bool, is_raised: bool) -> Option<AlarmAction> {
-        let last = self.proposed.as_mut().map(|(action, looks)| {
-            *looks = looks.saturating_add(1);
-            (*action, *looks < LOOKS_PER_PROPOSAL)
-        });
-        let wanted = match (is_full, is_raised) {
-            (true, false) => Some(AlarmAction::Activate),
-            (false, true) if self.is_for_disk => Some(AlarmAction::Deactivate),
-            // One that was proposed and not seen may still come.
-            (false, false) if !matches!(last, Some((AlarmAction::Activate, _))) => {
-                self.is_for_disk = false;
-                None
-            }
-            _ => None,
-        };
-        self.is_for_disk |= is_full;
-        let action = wanted.filter(|&action| last != Some((action, true)))?;
-        self.proposed = Some((action, 0));
-        Some(action)
-    }
+    deps: DiskKeeperDeps,
+    notifier: DiskNotifier,
+    own: DiskState,
+    /// When peers were last notified.
+    notified_at: Option<Instant>,
+    /// When each full peer last said so. Only members can, and old entries are dropped.
+    full_peers: BTreeMap<MemberId, Instant>,
+    /// Bytes of a leader's snapshot that did not fit, and when.
+    rejected_snapshot: Option<(u64, Instant)>,
 }
 
 impl DiskKeeper {
-    pub fn new(dir: PathBuf, spare: Arc<Spare>, shared: Arc<Published>) -> DiskKeeper {
-        DiskKeeper { dir, spare, shared, alarm: OwnAlarm::default() }
+    pub fn new(deps: DiskKeeperDeps) -> DiskKeeper {
+        DiskKeeper {
+            notifier: DiskNotifier::new(deps.transport.clone()),
+            own: if deps.shared.is_disk_full() { DiskState::Full } else { DiskState::HasSpace },
+            notified_at: None,
+            full_peers: BTreeMap::new(),
+            rejected_snapshot: None,
+            deps,
+        }
     }
 
-    fn look(&mut self, life: &mut Life<'_, Self>) {
-        let was_full = self.shared.is_disk_full();
-        let margins = if was_full { MARGINS.1 } else { MARGINS.0 };
-        let log_has_room = self.spare.prepare();
-        let is_full = !log_has_room || !space::has_room(&self.dir, 0, margins);
-        self.shared.publish_disk_full(is_full);
+    fn check(&mut self, life: &mut Life<'_, Self>) {
+        let (now, was_full) = (self.deps.clock.now(), self.deps.shared.is_disk_full());
+        self.own = self.measure(now, was_full);
+        let is_full = self.own != DiskState::HasSpace;
+        self.deps.shared.publish_disk_full(is_full);
+        metrics().disk_full.set(is_full.into());
         if is_full && !was_full {
-            let of = if log_has_room { "data directory" } else { "WAL" };
-            tracing::error!(of, "no space left on device; puts are refused until there is room");
+            tracing::error!(dir = %self.deps.dir.display(), "no space left on device");
         } else if was_full && !is_full {
             tracing::warn!("the disk has room again");
         }
-        if let Some(action) = self.alarm.look(is_full, self.shared.has_raised_no_space()) {
-            self.shared.propose_no_space(action);
+        let is_due = self.notified_at.is_none_or(|at| now - at >= NOTICE_INTERVAL);
+        if is_full != was_full || is_full && is_due {
+            self.notified_at = Some(now);
+            self.notifier.notify(self.deps.shared.members().iter(), is_full);
         }
-        life.later(LOOK_INTERVAL, |keeper, life| keeper.look(life));
+        self.publish(now);
+        life.later(CHECK_INTERVAL, |keeper, life| keeper.check(life));
+    }
+
+    fn measure(&mut self, now: Instant, was_full: bool) -> DiskState {
+        self.rejected_snapshot.take_if(|(_, at)| now - *at >= SNAPSHOT_RETRY);
+        let snapshot_bytes = self.rejected_snapshot.map_or(0, |(bytes, _)| bytes);
+        let margins = if was_full { RESUME_MARGINS } else { RESERVE_MARGINS };
+        let wal_has_space = self.deps.spare.prepare();
+        if !wal_has_space && self.deps.spare.is_exhausted() {
+            return DiskState::Exhausted;
+        }
+        if !wal_has_space || !space::has_room(&self.deps.dir, snapshot_bytes, margins) {
+            return DiskState::Full;
+        }
+        self.rejected_snapshot = None;
+        DiskState::HasSpace
+    }
+
+    fn publish(&mut self, now: Instant) {
+        let DiskKeeperDeps { shared, transport, .. } = &self.deps;
+        self.full_peers.retain(|_, at| now - *at < NOTICE_LIFETIME);
+        let status = DiskStatus::of(&shared.members(), shared.member_id, |id| {
+            match (transport.active_since(id), self.full_peers.get(&id)) {
+                _ if id == shared.member_id => self.own,
+                (None, _) => DiskState::Unknown,
+                // A notice from before the connection may be of the peer's previous process.
+                (Some(since), Some(at)) if *at >= since => DiskState::Full,
+                (Some(_), _) => DiskState::HasSpace,
+            }
+        });
+        let before = Arc::clone(&shared.disk());
+        if status != *before {
+            log_change(&before, &status);
+            shared.publish_disk(status);
+        }
+    }
+}
+
+fn log_change(before: &DiskStatus, after: &DiskStatus) {
+    match (before.is_standby, after.is_standby) {
+        (false, true) => tracing::warn!("the disk is full: taking no part in Raft for now"),
+        (true, false) => tracing::info!("taking part in Raft again"),
+        _ => {}
+    }
+    match (before.needed.first(), after.needed.first()) {
+        (None, Some(id)) => tracing::error!(
+            "full-member-id" = %id,
+            "the quorum needs a member whose disk is full: puts are refused until it has space"
+        ),
+        (Some(_), None) => tracing::info!("the quorum no longer needs a member whose disk is full"),
+        _ => {}
     }
 }
 
@@ -88,28 +140,18 @@ impl Restartable for DiskKeeper {
     const NAME: &'static str = "DiskKeeper";
 
     fn started(&mut self, life: &mut Life<'_, Self>) {
-        self.look(life);
+        self.check(life);
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use AlarmAction::{Activate, Deactivate};
-
-    #[test]
-    fn only_the_alarm_for_the_disk_is_taken_back() {
-        let mut alarm = OwnAlarm::default();
-        let mut looks = |is_full, is_raised| -> Vec<_> {
-            (0..=LOOKS_PER_PROPOSAL).filter_map(|_| alarm.look(is_full, is_raised)).collect()
-        };
-        assert_eq!(looks(false, true), [], "it is for the quota");
-        assert_eq!(looks(true, false), [Activate, Activate]);
-        assert_eq!(looks(false, false), []);
-        assert_eq!(looks(false, true), [Deactivate, Deactivate], "it came late");
-        assert_eq!(looks(false, false), []);
-        assert_eq!(looks(false, true), [], "it is for the quota");
-        assert_eq!(looks(true, true), [], "as after a restart");
-        assert_eq!(looks(false, true), [Deactivate, Deactivate]);
+impl Handles<ToDiskKeeper> for DiskKeeper {
+    fn handle(&mut self, message: ToDiskKeeper, _: &mut Life<'_, Self>) {
+        let now = self.deps.clock.now();
+        match message {
+            ToDiskKeeper::Peer { id, is_full: true } => drop(self.full_peers.insert(id, now)),
+            ToDiskKeeper::Peer { id, is_full: false } => drop(self.full_peers.remove(&id)),
+            ToDiskKeeper::SnapshotTooLarge(bytes) => self.rejected_snapshot = Some((bytes, now)),
+        }
+        self.publish(now);
     }
 }

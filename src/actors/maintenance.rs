@@ -70,7 +70,9 @@ impl Core {
             );
             return;
         }
-        let others = voters.into_iter().map(MemberId).filter(|id| *id != local);
+        let disk = self.shared.disk();
+        let others =
+            voters.into_iter().map(MemberId).filter(|id| *id != local && !disk.is_down(*id));
         let reachable = others.filter_map(|id| Some((self.transport.active_since(id)?, id)));
         let outcome = match reachable.min() {
             Some((_, to)) => self.hand_over_within(to, self.election_timeout).await,

@@ -1,13 +1,13 @@
 //! Changes of the cluster's members: what is refused at once, what goes to raft, and who is asked
 //! when this member cannot know (etcd v3.5.17 `etcdserver/server.go` AddMember to configure).
 
-use crate::actors::core::Core;
+use crate::actors::core::{Core, Node as _};
 use crate::actors::inbox::Ask;
 use crate::apply::Reply;
 use crate::base::error::{Error, Result};
 use crate::base::ids::MemberId;
 use crate::cluster::identity;
-use crate::cluster::members::{self, Member, Members};
+use crate::cluster::members::{self, Member, Members, Rejected};
 use crate::cluster::reconfig::{self, CONNECTED_FOR, Reach};
 use crate::obs::metrics::metrics;
 use crate::pb::etcdserverpb as rpc;
@@ -40,6 +40,9 @@ pub fn promotion_failure(error: Error) -> &'static str {
 /// the change, in ascending id order. While a change is under way the next one waits.
 impl Core {
     fn reach(&self, id: MemberId) -> Reach {
+        if self.shared.disk().is_down(id) {
+            return Reach::Down;
+        }
         if id == self.shared.member_id {
             return Reach::Connected;
         }
@@ -70,6 +73,7 @@ impl Core {
 
     /// Has raft take a change, and waits until it has.
     async fn configure(&self, mut change: ConfChange) -> Result<Vec<rpc::Member>> {
+        self.shared.require_active()?;
         let started = self.clock.now();
         change.id = self.shared.ids.next();
         let (kind, node) = (change.change_type, MemberId(change.node_id));
@@ -105,8 +109,22 @@ impl Core {
         })?;
         let id = identity::later_member_id(&peer_urls, self.clock.unix().as_secs()).0;
         let member = Member { id, peer_urls, is_learner, ..Member::default() };
-        let members = self.configure(members::add_change(&member)).await?;
-        Ok((member.to_wire(), members))
+        let change = members::add_change(&member);
+        if self.exceeds_max_learners(&change) {
+            // This member's view may be stale; a rejection must not be.
+            self.linearizable_read_notify().await?;
+            if self.exceeds_max_learners(&change) {
+                return Err(Error::TooManyLearners);
+            }
+        }
+        Ok((member.to_wire(), self.configure(change).await?))
+    }
+
+    /// Whether apply would reject the change here for `--max-learners`. Such a change is kept out
+    /// of the log, where a member with a higher limit would accept it.
+    fn exceeds_max_learners(&self, change: &ConfChange) -> bool {
+        let mut members = Members::clone(&self.shared.members());
+        members.apply_within(change, self.max_learners) == Err(Rejected::TooManyLearners)
     }
 
     /// Removes a member for ever.
@@ -135,7 +153,7 @@ impl Core {
         let (reply, answer) = oneshot::channel();
         self.shared.inbox.ask(Ask::Progress { member: id, reply })?;
         let (theirs, own) = answer.await.unwrap_or(Err(Error::Stopped))?;
-        if !is_ready(theirs, own) {
+        if !is_ready(theirs, own) || self.shared.disk().is_down(id) {
             return Err(Error::LearnerNotReady);
         }
         self.check("member promote", reconfig::may_promote)?;

@@ -102,3 +102,13 @@ pub enum ToLeaseKeeper {
     /// All leases, the first to end first.
     ByDeadline(oneshot::Sender<Vec<i64>>),
 }
+
+/// Messages for DiskKeeper. They are sent with `try_send`, since each is repeated while it holds.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub enum ToDiskKeeper {
+    /// A peer reports whether its disk is full.
+    Peer { id: MemberId, is_full: bool },
+    /// A leader's snapshot of at least so many bytes did not fit on the disk.
+    SnapshotTooLarge(u64),
+}

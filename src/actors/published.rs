@@ -7,10 +7,11 @@ use crate::auth::AuthReader;
 use crate::base::error::{Error, Result};
 use crate::base::ids::{ClusterId, MemberId};
 use crate::cluster::members::Members;
+use crate::cluster::space::DiskStatus;
 use crate::pb::etcdserverpb as rpc;
 use crate::raft::driver::Standing;
 use crate::raft::node::Proposal;
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, Guard};
 use prost::Message as _;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -52,6 +53,9 @@ pub struct Published {
     /// The same when the newest checkpoint that is whole was begun.
     checkpointed_bytes: AtomicU64,
     is_disk_full: AtomicBool,
+    disk: ArcSwap<DiskStatus>,
+    /// `disk.is_standby`, for those who wait for it.
+    standby: watch::Sender<bool>,
     /// See `actors::auth::shared`.
     pub(super) auth: OnceLock<AuthReader>,
     pub(super) auth_changes: watch::Sender<u64>,
@@ -101,6 +105,8 @@ impl Published {
             log_bytes: AtomicU64::new(0),
             checkpointed_bytes: AtomicU64::new(0),
             is_disk_full: AtomicBool::new(false),
+            disk: ArcSwap::default(),
+            standby: watch::Sender::default(),
             auth: OnceLock::new(),
             auth_changes: watch::Sender::default(),
             removed: watch::Sender::default(),
@@ -221,6 +227,7 @@ impl Published {
 
     /// An index that everything committed before the call lies at or below.
     pub async fn read_index(&self) -> Result<u64> {
+        self.require_active()?;
         let (reply, answer) = oneshot::channel();
         let _waiting = self.inbox.wait();
         self.inbox.ask(Ask::ReadIndex(reply))?;
@@ -290,13 +297,7 @@ impl Published {
         self.alarms.store(Arc::new(alarms));
     }
 
-    /// Whether this member's NOSPACE alarm is raised.
-    pub fn has_raised_no_space(&self) -> bool {
-        let (member_id, alarm) = (self.member_id.0, rpc::AlarmType::Nospace as i32);
-        self.alarms.load().contains(&rpc::AlarmMember { member_id, alarm })
-    }
-
-    /// Proposes to raise it or to take it back, without waiting for the outcome.
+    /// Proposes to raise this member's NOSPACE alarm or to clear it, without waiting for the outcome.
     pub fn propose_no_space(&self, action: rpc::alarm_request::AlarmAction) {
         let (member_id, alarm) = (self.member_id.0, rpc::AlarmType::Nospace as i32);
         let alarm = Some(rpc::AlarmRequest { action: action as i32, member_id, alarm });
@@ -313,6 +314,29 @@ impl Published {
         self.is_disk_full.store(is_full, Ordering::Relaxed);
     }
 
+    /// What full disks mean for this member now.
+    pub fn disk(&self) -> Guard<Arc<DiskStatus>> {
+        self.disk.load()
+    }
+
+    /// DiskKeeper only.
+    pub fn publish_disk(&self, status: DiskStatus) {
+        let is_standby = status.is_standby;
+        self.disk.store(Arc::new(status));
+        self.standby.send_if_modified(|was| std::mem::replace(was, is_standby) != is_standby);
+    }
+
+    /// `Unhealthy` while this member is in standby, so that clients try another.
+    pub fn require_active(&self) -> Result<()> {
+        if self.disk().is_standby { Err(Error::Unhealthy) } else { Ok(()) }
+    }
+
+    /// Returns once this member is in standby.
+    pub async fn standby(&self) {
+        // The sender lives as long as this.
+        let _ = self.standby.subscribe().wait_for(|is_standby| *is_standby).await;
+    }
+
     /// The version that the cluster is under way down to.
     pub fn downgrade(&self) -> Arc<Option<String>> {
         self.downgrade.load_full()
@@ -323,8 +347,8 @@ impl Published {
         self.downgrade.store(Arc::new(target));
     }
 
-    /// Some entries up to here are the end of a member of the next version: who joins gets a
-    /// snapshot instead.
+    /// Some entries up to here are the end of a member of the next version, or depend on
+    /// `--max-learners`: who joins gets a snapshot instead.
     pub fn outdated(&self) -> u64 {
         self.outdated.load(Ordering::Acquire)
     }

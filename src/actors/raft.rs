@@ -141,7 +141,12 @@ impl RaftActor {
                 return self.arm_gathering(ctx);
             }
             ToRaft::Step { message, done } => {
-                let _ = done.send(self.node.step(message).map_err(|refused| refused.to_string()));
+                // The sender repeats what is dropped; a write that fails would end the process.
+                let stepped = match self.log.has_space_for(&message.entries) {
+                    true => self.node.step(message),
+                    false => Ok(()),
+                };
+                let _ = done.send(stepped.map_err(|refused| refused.to_string()));
             }
             ToRaft::Unreachable(id) => self.node.driver.report_unreachable(id),
             // The ticks that follow do the rest.
@@ -216,6 +221,10 @@ impl RaftActor {
         }
         self.last_tick = due;
         self.parts.shared.publish_tick(now);
+        match &**self.parts.shared.disk() {
+            disk if disk.is_standby => self.node.stand_by(&disk.successors),
+            _ => self.node.resume(),
+        }
         if self.with_node(|node, outside| node.tick(now, outside)) {
             metrics().slow_read_indexes.inc();
         }
@@ -257,7 +266,7 @@ impl RaftActor {
                 Ask::Progress { member, reply } => {
                     let _ = reply.send(self.node.driver.progress(member));
                 }
-                Ask::Advance(ticks) => (0..ticks).for_each(|_| self.node.driver.tick()),
+                Ask::Advance(ticks) => self.node.advance(ticks),
                 Ask::Propose(proposal) => {
                     if let Err(Proposal { waiter, .. }) = self.node.propose(proposal, applied) {
                         refuse(waiter, Error::TooManyRequests);

@@ -5,10 +5,12 @@ mod agreement;
 mod compaction;
 mod healing;
 mod tree;
+mod verification;
 
 use self::compaction::Compaction;
 use self::healing::Healing;
 use self::tree::TreeWatchers;
+use self::verification::Verification;
 use crate::actors::alarm_log;
 use crate::actors::auth::Provider;
 use crate::actors::checkpointer::{Replacement, Trigger};
@@ -34,9 +36,9 @@ use crate::pb::raftpb::Message as RaftMessage;
 use crate::raft::node::StoreWork;
 use crate::replica::agreement::ROUND;
 use crate::replica::{Agreed, Deed, EntryContent, Replica};
-use crate::storage::aside::Outvoted;
 use crate::storage::engine;
 use crate::storage::image::StoreImage;
+use crate::storage::markers::{Outvoted, UnverifiedMarker};
 use crate::transport::rafthttp::Outgoing;
 use crate::transport::rafthttp::stores::Stores;
 use crate::v2::{Image, Stats, Time};
@@ -79,6 +81,7 @@ pub struct SnapshotParts {
     /// The way to other members' stores.
     pub stores: Arc<Stores>,
     pub outvoted: Outvoted,
+    pub unverified: UnverifiedMarker,
     /// Who turns on etcd's periodic checks counts on their alarm, and an exchange would come first.
     pub has_periodic_checks: bool,
 }
@@ -102,6 +105,7 @@ pub struct StoreActor {
     /// Members that were asked what entries have done there, and have yet to answer.
     asking: BTreeSet<MemberId>,
     healing: Healing,
+    verification: Option<Verification>,
 }
 
 impl StoreActor {
@@ -115,7 +119,10 @@ impl StoreActor {
     ) -> StoreActor {
         let mut replica = Replica::new(shared.member_id, state);
         replica.state.machine.want_events(false);
+        replica.resume_after((shared.applied_index(), shared.applied_term()));
+        let donor = snapshots.unverified.read();
         StoreActor {
+            verification: donor.map(|donor| Verification::new(donor, pace.clock.now())),
             replica,
             shared,
             provider,
@@ -147,6 +154,11 @@ impl StoreActor {
                 if !release::minor().has_v2 || subject(request) == Subject::Tree {
                     shared.publish_outdated(entry.index);
                 }
+            }
+            if let EntryContent::Change(changed) = &done.asked
+                && changed.depends_on_max_learners()
+            {
+                shared.publish_outdated(entry.index);
             }
             if done.version_fell {
                 trigger.insist();
@@ -222,6 +234,7 @@ impl StoreActor {
                     "applying snapshot"
                 );
                 metrics().apply_snapshot_in_progress.set(1);
+                self.require_verification(self.shared.standing().leader);
                 self.snapshots
                     .trigger
                     .install(Replacement::Snapshot(index), ctx.address().recipient());
@@ -250,6 +263,7 @@ impl StoreActor {
             }
             Deed::Send(message, tree) => self.send_snapshot(*message, tree),
             Deed::GaveUp(reason) => self.gave_up(reason),
+            Deed::Diverged(reason) => self.mark_store_wrong(&reason),
             Deed::Healed => self.healed(),
         }
     }
@@ -275,7 +289,7 @@ impl StoreActor {
 
     /// Asks for a snapshot of what is applied.
     fn snap_if_due(&mut self) {
-        let (index, _) = self.replica.state.machine.position();
+        let index = self.replica.applied_index();
         let (log_bytes, now) = (self.shared.log_bytes(), self.pace.clock.now());
         let trigger = &mut self.snapshots.trigger;
         // The log keeps what a store lacks that is on its way.
@@ -342,6 +356,7 @@ impl StoreActor {
 
     fn look_after_store(&mut self, ctx: &mut Context<Self>) {
         rt::or_abort("StoreActor", || {
+            self.verify_copy(ctx);
             self.compare(ctx);
             self.heal(ctx);
         });

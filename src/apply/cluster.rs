@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Meta row of the newest configuration (etcd v3.5.17 `membership/confstate.go`).
-const CONF_STATE: &[u8] = b"confState";
+pub const CONF_STATE: &[u8] = b"confState";
 /// What the row of a member that left says.
 const REMOVED: &[u8] = b"removed";
 /// Row of the downgrade under way.
@@ -154,6 +154,8 @@ pub(super) fn all_rows(there: &BTreeMap<Bytes, Bytes>, members: &Members) -> Vec
     for member in members.iter() {
         let key = member_key(member.id);
         rows.retain(|(_, other, _)| *other != key);
+        // A start that misjudged the member's addition has listed it as removed.
+        rows.push((Bucket::MembersRemoved, key.clone(), None));
         let mut member = member.clone();
         if !member.is_started() {
             // The v2 tree does not know what a member was called when it was added.

@@ -10,6 +10,8 @@ use crate::base::error::Error;
 use crate::base::failpoint;
 use crate::base::release;
 use crate::cluster::members::{LEARNERS_MAX, Member, Members};
+use crate::cluster::record::MembershipRecord;
+use crate::cluster::version::CLUSTER_VERSION;
 use crate::lease::{LeaseReader, LeaseTable};
 use crate::mvcc::backend::{Backend, BackendError, Batch, Bucket, Op};
 use crate::mvcc::{self, Change, CompactProgress, CutOff, Look, Looked, ReadError, Reader, Store};
@@ -330,6 +332,27 @@ impl Machine {
         let rows = self.rows(Bucket::Members)?;
         let members = rows.values().filter_map(|row| serde_json::from_slice::<Member>(row).ok());
         Ok(members.map(|member| (member.id, member)).collect())
+    }
+
+    /// The members, past and present, as of the position. `None` if the store knows of none, or
+    /// cannot be read.
+    pub fn membership_record(&self) -> Option<MembershipRecord> {
+        let members = self.rows(Bucket::Members).ok()?.into_keys();
+        let removed = self.rows(Bucket::MembersRemoved).ok()?.into_keys();
+        let conf_state = self.backend.0.get(Bucket::Meta, super::cluster::CONF_STATE).ok()?;
+        MembershipRecord::from_rows(members.chain(removed), conf_state.as_deref())
+    }
+
+    /// The cluster version as the database has it.
+    pub fn cluster_version(&self) -> Option<String> {
+        let row = self.backend.0.get(Bucket::Cluster, CLUSTER_VERSION).ok()??;
+        String::from_utf8(row.into()).ok()
+    }
+
+    /// Waits until a restart would find everything that is applied. Fails on a full disk.
+    pub fn persist(&mut self) -> Result<(), BackendError> {
+        self.flush_position();
+        self.backend.0.flush()
     }
 
     /// All rows of a bucket that is known to be small.

@@ -19,6 +19,7 @@ mod kv;
 mod lease;
 mod machine;
 mod payload;
+mod precheck;
 mod quota;
 mod readonly;
 mod size;
@@ -28,9 +29,10 @@ mod txn;
 
 pub use auth::{AuthReply, TokenChange, permit_lease, permit_txn, seal_txn};
 pub use check::{LEASE_COST, put_cost, txn_cost};
-pub use cluster::{attribute_rows, conf_change_rows, v2_rows, v3_rows};
+pub use cluster::{CONF_STATE, attribute_rows, conf_change_rows, v2_rows, v3_rows};
 pub use machine::{Machine, Options, Row};
-pub use payload::{Payload, payload};
+pub use payload::{Payload, is_key_value_write, payload};
+pub use precheck::{precheck_txn, reads_at_revision};
 pub use quota::{DEFAULT as QUOTA_BYTES_DEFAULT, QuotaReader};
 pub use readonly::{txn_readonly, weigh_txn};
 

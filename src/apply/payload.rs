@@ -27,3 +27,15 @@ pub fn payload(entry: &Entry) -> Result<Payload, prost::DecodeError> {
         Err(_) => Ok(Payload::V2(Box::new(rpc::Request::decode(entry.data.clone())?))),
     }
 }
+
+/// Whether an entry is a put, delete or transaction, told from its first fields without decoding
+/// it. `false` says nothing.
+pub fn is_key_value_write(entry: &Entry) -> bool {
+    use prost::encoding::{WireType, decode_key};
+    /// Field numbers in `InternalRaftRequest`. A bare v2 request begins with field 1 or 2.
+    const PUT_TO_TXN: std::ops::RangeInclusive<u32> = 4..=6;
+    const ZERO_ID: &[u8] = &[0x08, 0x00];
+    let mut data = entry.data.strip_prefix(ZERO_ID).unwrap_or(&entry.data);
+    let first = decode_key(&mut data);
+    matches!(first, Ok((field, WireType::LengthDelimited)) if PUT_TO_TXN.contains(&field))
+}

@@ -21,7 +21,7 @@ const ATTEMPTS_MAX: usize = 10;
 pub fn txn_readonly(reader: &Reader, request: &rpc::TxnRequest) -> Result<rpc::TxnResponse> {
     let mut outcome = Err(Error::Compacted);
     for _ in 0..ATTEMPTS_MAX {
-        let at = At { reader, revision: reader.revision(), ranges: Cell::default() };
+        let at = At::now(reader);
         outcome = at.txn(request);
         reader.end_tally(Tally { ranges: at.ranges.get(), ..Tally::default() });
         let overtaken = reader.compact_revision() > at.revision;
@@ -53,13 +53,18 @@ pub fn weigh_txn(reader: &Reader, request: &rpc::TxnRequest) -> u64 {
     compares.max().unwrap_or(0).max(branch(&request.success)).max(branch(&request.failure))
 }
 
-struct At<'a> {
+/// The store as of one revision.
+pub(super) struct At<'a> {
     reader: &'a Reader,
     revision: i64,
     ranges: Cell<u64>,
 }
 
-impl At<'_> {
+impl<'a> At<'a> {
+    pub(super) fn now(reader: &'a Reader) -> At<'a> {
+        At { reader, revision: reader.revision(), ranges: Cell::default() }
+    }
+
     fn txn(&self, request: &rpc::TxnRequest) -> Result<rpc::TxnResponse> {
         let path = Path::choose(request, &|compare| self.holds(compare))?;
         path.check(request, &|request| self.check(request))?;
@@ -68,7 +73,7 @@ impl At<'_> {
         Ok(response)
     }
 
-    fn holds(&self, compare: &rpc::Compare) -> Result<bool> {
+    pub(super) fn holds(&self, compare: &rpc::Compare) -> Result<bool> {
         let found = self.range(&rpc::RangeRequest {
             key: compare.key.clone(),
             range_end: compare.range_end.clone(),
@@ -87,7 +92,7 @@ impl At<'_> {
         Ok(true)
     }
 
-    fn check(&self, request: &Request) -> Result<()> {
+    pub(super) fn check(&self, request: &Request) -> Result<()> {
         let Request::RequestRange(range) = request else { return Ok(()) };
         match range.revision {
             0 => Ok(()),
@@ -104,7 +109,7 @@ impl At<'_> {
         })
     }
 
-    fn range(&self, request: &rpc::RangeRequest) -> Result<rpc::RangeResponse> {
+    pub(super) fn range(&self, request: &rpc::RangeRequest) -> Result<rpc::RangeResponse> {
         let mut fixed = request.clone();
         if fixed.revision <= 0 {
             fixed.revision = self.revision;

@@ -17,6 +17,7 @@ pub mod ids;
 pub mod level;
 pub mod light;
 pub mod limits;
+pub mod pinned;
 #[cfg(test)]
 pub(crate) mod random;
 pub mod release;

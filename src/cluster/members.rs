@@ -1,6 +1,7 @@
 //! The member table as etcd keeps it in its v2 tree: fed by conf changes and by the bare v2
 //! requests that carry attributes and the cluster version.
 
+use super::record::MembershipRecord;
 use crate::base::error::Error;
 use crate::base::gojson;
 use crate::base::ids::MemberId;
@@ -262,6 +263,28 @@ impl Members {
         change: &ConfChange,
         learners_max: usize,
     ) -> Result<PeerChange, Rejected> {
+        self.apply_with(change, learners_max, None)
+    }
+
+    /// Applies a conf change that a store has applied before, with the outcome that it had then.
+    pub fn replay(
+        &mut self,
+        change: &ConfChange,
+        record: &MembershipRecord,
+    ) -> Result<PeerChange, Rejected> {
+        let id = change.node_id;
+        let learners_max = if record.was_added(id) { usize::MAX } else { 0 };
+        let was_promoted = record.was_promoted(id).filter(|_| self.learners.contains(&id));
+        self.apply_with(change, learners_max, was_promoted)
+    }
+
+    /// `may_promote`, if given, overrides the table's view of whether a promotion is valid.
+    fn apply_with(
+        &mut self,
+        change: &ConfChange,
+        learners_max: usize,
+        may_promote: Option<bool>,
+    ) -> Result<PeerChange, Rejected> {
         let id = change.node_id;
         if self.removed.contains(&id) {
             return Err(Rejected::IdRemoved);
@@ -271,7 +294,7 @@ impl Members {
         }
         match ConfChangeType::try_from(change.change_type) {
             Ok(ConfChangeType::AddNode | ConfChangeType::AddLearnerNode) => {
-                self.add(change, learners_max)
+                self.add(change, learners_max, may_promote)
             }
             Ok(ConfChangeType::RemoveNode) => self.remove(id),
             Err(_) => Err(Rejected::Unreadable),
@@ -283,13 +306,18 @@ impl Members {
         self.iter().filter(|member| member.is_learner).count()
     }
 
-    fn add(&mut self, change: &ConfChange, learners_max: usize) -> Result<PeerChange, Rejected> {
+    fn add(
+        &mut self,
+        change: &ConfChange,
+        learners_max: usize,
+        may_promote: Option<bool>,
+    ) -> Result<PeerChange, Rejected> {
         let context: ChangeContext =
             serde_json::from_slice(&change.context).map_err(|_| Rejected::Unreadable)?;
         let id = change.node_id;
         if context.is_promote {
             let member = self.members.get_mut(&id).ok_or(Rejected::IdNotFound)?;
-            if !member.is_learner {
+            if !may_promote.unwrap_or(member.is_learner) {
                 return Err(Rejected::NotLearner);
             }
             member.is_learner = false;

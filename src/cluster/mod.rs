@@ -4,5 +4,7 @@
 pub mod identity;
 pub mod members;
 pub mod reconfig;
+pub mod record;
+pub mod space;
 pub mod state;
 pub mod version;

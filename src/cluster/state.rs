@@ -6,6 +6,7 @@ use super::members::{
     LEARNERS_MAX, Member, Members, PeerChange, RaftAttributes, Rejected, Subject, VERSION_PATH,
     subject,
 };
+use super::record::MembershipRecord;
 use crate::base::ids::MemberId;
 use crate::pb::etcdserverpb as rpc;
 use crate::pb::raftpb::{ConfChange, ConfState};
@@ -88,8 +89,23 @@ impl Cluster {
         learners_max: usize,
     ) -> Result<PeerChange, Rejected> {
         let outcome = self.members.apply_within(change, learners_max)?;
-        let id = MemberId(change.node_id);
-        match &outcome {
+        self.update_tree(MemberId(change.node_id), &outcome);
+        Ok(outcome)
+    }
+
+    /// Applies a conf change that a store has applied before, with the outcome that it had then.
+    pub fn replay(
+        &mut self,
+        change: &ConfChange,
+        record: &MembershipRecord,
+    ) -> Result<PeerChange, Rejected> {
+        let outcome = self.members.replay(change, record)?;
+        self.update_tree(MemberId(change.node_id), &outcome);
+        Ok(outcome)
+    }
+
+    fn update_tree(&mut self, id: MemberId, outcome: &PeerChange) {
+        match outcome {
             PeerChange::Add(member) => {
                 let value = member.raft_attributes_json();
                 let path = raft_attributes_path(id);
@@ -118,7 +134,6 @@ impl Cluster {
                 }
             }
         }
-        Ok(outcome)
     }
 
     fn remove(&mut self, id: MemberId) {

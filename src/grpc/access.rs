@@ -90,6 +90,7 @@ impl Edge {
         if self.is_full() && apply::txn_cost(txn) > 0 {
             return Err(Error::NoSpace);
         }
+        Box::pin(self.precheck_txn(credentials, txn)).await?;
         match self.may_txn(credentials, txn).await {
             Ok(identity) => Ok(identity),
             Err(_) => {
@@ -116,7 +117,7 @@ impl Edge {
         if kinds.max() == Some(rpc::AlarmType::Nospace) { Err(Error::NoSpace) } else { Ok(()) }
     }
 
-    async fn may_txn(
+    pub(super) async fn may_txn(
         &self,
         credentials: &Credentials,
         txn: &rpc::TxnRequest,

@@ -182,7 +182,14 @@ impl Caller {
         let mut watching = self.edge.node.watch();
         watching.create(0, revision, Spec::new(key, &[], true, false));
         loop {
-            match watching.next().await {
+            let notice = match self.edge.node.core() {
+                Some(core) => tokio::select! {
+                    notice = watching.next() => notice,
+                    () = core.shared.standby() => return Err(Error::Unhealthy.into()),
+                },
+                None => watching.next().await,
+            };
+            match notice {
                 Some(Notice::Events(_)) => return Ok(()),
                 Some(Notice::Compacted { .. }) => {
                     return Err(through_client(Status::from(Error::Compacted)));

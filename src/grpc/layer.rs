@@ -80,7 +80,10 @@ where
     {
         let shared = core.shared.clone();
         interrupts.push(Box::pin(async move {
-            shared.store_lost().await;
+            tokio::select! {
+                () = shared.store_lost() => {}
+                () = shared.standby(), if follows_the_log(method) => {}
+            }
             Status::from(Error::Unhealthy)
         }));
     }
@@ -142,6 +145,11 @@ fn admit(edge: &Edge, method: &Method, headers: &HeaderMap) -> Result<()> {
     {
         return Err(error);
     }
+    if follows_the_log(method)
+        && let Some(core) = edge.node.core()
+    {
+        core.shared.require_active()?;
+    }
     let version = headers.get(&CLIENT_API_VERSION).and_then(|value| value.to_str().ok());
     let kind = if method.kind == Kind::Unary { "unary" } else { "stream" };
     edge.options.observer.client_request(kind, version.unwrap_or("unknown"));
@@ -149,6 +157,12 @@ fn admit(edge: &Edge, method: &Method, headers: &HeaderMap) -> Result<()> {
         return Err(Error::NoLeader);
     }
     Ok(())
+}
+
+/// Whether a call would wait, or go silent, on a member in standby. Writes and linearizable reads
+/// fail there by themselves.
+fn follows_the_log(method: &Method) -> bool {
+    matches!(method.service, "etcdserverpb.Watch" | "etcdserverpb.Lease" | "v3electionpb.Election")
 }
 
 fn served_by_learner(method: &Method) -> bool {

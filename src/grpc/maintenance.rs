@@ -32,9 +32,15 @@ impl rpc::maintenance_server::Maintenance for Service {
             self.0.require_admin(&credentials).await
         };
         allowed?;
+        let lists_no_space = request.action == rpc::alarm_request::AlarmAction::Get as i32
+            && [rpc::AlarmType::None as i32, rpc::AlarmType::Nospace as i32]
+                .contains(&request.alarm);
         let request = rpc::InternalRaftRequest { alarm: Some(request), ..Default::default() };
         match self.0.propose_as(&credentials, request).await? {
             Reply::Alarm(mut response) => {
+                if lists_no_space && let Some(core) = self.0.node.core() {
+                    core.shared.disk().add_alarms(&mut response.alarms);
+                }
                 self.0.fill(&mut response.header);
                 Ok(Response::new(response))
             }
@@ -63,6 +69,9 @@ impl rpc::maintenance_server::Maintenance for Service {
         errors.extend(self.0.node.alarms().iter().map(alarm_text));
         let given_up = self.0.node.core().and_then(|core| core.shared.given_up());
         errors.extend(given_up.map(|reason| format!("the store is being exchanged: {reason}")));
+        if self.0.node.core().is_some_and(|core| core.shared.disk().is_standby) {
+            errors.push("no space left on device: the member takes no part in Raft".to_owned());
+        }
         Ok(Response::new(rpc::StatusResponse {
             header: self.0.header(),
             version: release::name().to_owned(),

@@ -30,6 +30,7 @@ mod sections;
 pub mod snapshot;
 pub mod status;
 pub mod traces;
+mod txn_precheck;
 pub mod validate;
 pub mod watch;
 pub mod who;

@@ -103,11 +103,17 @@ impl Health {
             tracing::warn!(alarm = reason, "serving /health false due to an alarm");
             return Some(reason.to_owned());
         }
+        let is_standby = self.node.core().is_some_and(|core| core.shared.disk().is_standby);
+        if is_standby && !excluded.iter().any(|name| name == AlarmType::Nospace.as_str_name()) {
+            tracing::warn!("serving /health false; no space left on device");
+            return Some("ALARM NOSPACE".to_owned());
+        }
         if !serializable && self.node.raft_status().leader.0 == 0 {
             tracing::warn!("serving /health false; no leader");
             return Some("RAFT NO LEADER".to_owned());
         }
-        if self.v2 {
+        // A liveness probe must pass in standby, where nothing goes through the log.
+        if self.v2 && !(is_standby && serializable) {
             let error = self.read_v2().await.err()?;
             tracing::warn!(%error, "serving /health false; QGET fails");
             return Some(format!("QGET ERROR:{error}"));

@@ -161,6 +161,9 @@ pub trait Backend: RowReader {
     fn parts(&self) -> Vec<Part> {
         Vec::new()
     }
+    /// Removes the parts, which do not fit the rows. Left there, they might seem to fit once the
+    /// store has reached their revisions by other writes.
+    fn drop_parts(&self) {}
     /// The newest position that was submitted: (consistent index, term). (0, 0) when empty.
     fn position(&self) -> (u64, u64);
     /// The size of etcd's file as the newest batch gave it, 0 when there is none. Kept for the

@@ -112,6 +112,8 @@ impl Store {
         let is_whole = first == Some(saved.from()) && self.revision >= through;
         if is_whole {
             shared.saved.store(Arc::new(saved));
+        } else {
+            shared.backend.drop_parts();
         }
         Ok(is_whole)
     }

@@ -3,53 +3,53 @@
 //!
 //! In this order: lock the directory and etcd's database file. If there is no log, begin one, with
 //! the members that the flags, DNS or a discovery service name, or ask the cluster that is joined.
-//! Open the log, which checks every record. Take members and v2 tree from the newest `.snap` file
-//! that the log records and commits (`boot/beginning.rs`); a database that is older gives way to
-//! the one that came with that snapshot. Open the engine, or make it again from the database
-//! (`boot/engine.rs`). Feed the committed entries: members and tree take part in all of them, the
-//! store in those that its engine lacks. With `--force-new-cluster` the log then goes on with
-//! changes that leave this member alone. A member of several whose store is damaged or was outvoted
-//! starts without it (`boot/storeless.rs`).
+//! Read the log, which checks every record, and decide whether and from what the member starts
+//! (`boot/preflight.rs`). Up to here no file has changed. Open the engine, or make it again from
+//! the database (`boot/engine.rs`). Feed the committed entries: members and tree take part in all
+//! after the newest snapshot, the store in those that its engine lacks. Only then open the log for
+//! writing. With `--force-new-cluster` it goes on with changes that leave this member alone. A
+//! member of several whose store is damaged or was outvoted starts without it
+//! (`boot/storeless.rs`).
 
 mod advice;
-pub(super) mod beginning;
 mod engine;
 mod install;
+mod preflight;
 mod promotions;
 mod storeless;
 mod upgrade;
 
 pub use self::install::installer;
 
-use self::beginning::Beginning;
-use self::engine::{defragment_if_worth_it, open_checkpoint, open_machine};
+use self::engine::{EngineSource, defragment_if_worth_it, open_checkpoint, open_machine};
+use self::preflight::Preflight;
 use self::promotions::Promotions;
-use crate::apply::Machine;
 use crate::base::clock::{Clock as _, SystemClock};
 use crate::base::ids::{ClusterId, MemberId};
-use crate::base::release;
+use crate::base::{pinned, release};
 use crate::cli::config::{ClusterState, Config, V2Deprecation};
-use crate::cluster::identity;
-use crate::cluster::members::{Member, Rejected};
+use crate::cluster::members::{Member, add_change};
 use crate::cluster::state::Cluster;
-use crate::cluster::version;
-use crate::mvcc::backend::BackendError;
+use crate::cluster::{identity, version};
 use crate::node::discovery;
 use crate::node::join::{self, Ask};
 use crate::node::resolve;
 use crate::node::settings;
 use crate::node::standalone;
-use crate::obs::log::{self, known};
-use crate::pb::raftpb::Entry;
+use crate::obs::log;
+use crate::pb::etcdserverpb::InternalRaftRequest;
+use crate::pb::membershippb::ClusterVersionSetRequest;
+use crate::pb::raftpb::{Entry, HardState};
 use crate::raft::bootstrap::bootstrap;
 use crate::raft::log::LogStart;
-use crate::replica::{Agreed, Recovery};
+use crate::replica::{Agreed, EntryContent, Recovery};
+use crate::storage::beginning::Beginning;
 use crate::storage::checkpoint::{self, Checkpoint};
 use crate::storage::datadir::DataDir;
 use crate::storage::engine::Engine;
 use crate::storage::import;
-use crate::storage::pairing;
-use crate::storage::wal::{Metadata, Replay, Wal, WalError, promise};
+use crate::storage::snap::{self, Snap};
+use crate::storage::wal::{self, Inspected, Metadata, Wal, WalError, WalReader};
 use crate::v2::Time;
 use std::path::Path;
 use std::sync::Arc;
@@ -69,12 +69,17 @@ pub struct Booted {
     /// The members as told to one that joins, until its own log tells it.
     pub remotes: Vec<Member>,
     pub applied: u64,
+    pub applied_term: u64,
     /// Whether there was a log before this start.
     pub existed: bool,
     /// Index of the newest snapshot that it was recovered from, 0 without one.
     pub snapshot_index: u64,
     /// Index of the newest entry of the v2 store behind that; 0: none.
     pub newest_v2: u64,
+    /// See [`Recovery::newest_limited_change`].
+    pub newest_limited_change: u64,
+    /// See [`Recovery::version_fell_at`].
+    pub version_fell_at: u64,
     /// Holds etcd's lock.
     pub checkpoint: Checkpoint,
     /// Held for its own.
@@ -84,18 +89,22 @@ pub struct Booted {
 /// Recovers, starts a new cluster, or joins one.
 pub fn boot(config: &Config, ask: &dyn Ask) -> Result<Booted, String> {
     refuse_proxy(config)?;
-    if let Some(reason) = storeless::outvoted(config)? {
-        return recover(config, ask, Some(reason));
-    }
-    recover(config, ask, None).or_else(|refusal| match storeless::damage(config) {
-        Some(damage) => recover(config, ask, Some(damage)).map_err(|_| refusal),
-        None => Err(refusal),
-    })
+    let booted = match storeless::outvoted(config) {
+        Some(reason) => recover(config, ask, Some(reason)),
+        None => recover(config, ask, None).or_else(|refusal| match storeless::damage(config) {
+            Some(damage) => recover(config, ask, Some(damage)).map_err(|_| refusal),
+            None => Err(refusal),
+        }),
+    };
+    booted.map_err(|error| pinned::resolve(&error).into_owned())
 }
 
 /// With a reason for which the store is `given_up`, the machine is an empty one that says so.
 fn recover(config: &Config, ask: &dyn Ask, given_up: Option<String>) -> Result<Booted, String> {
     let mut dir = DataDir::open(&config.data_dir).map_err(|error| error.to_string())?;
+    if dir.database().is_some_and(import::is_blank) {
+        dir.forget_database();
+    }
     let mut remotes = Vec::new();
     let wal_dir = config.wal_dir.clone().unwrap_or_else(|| dir.wal());
     let existed = Wal::exists(&wal_dir);
@@ -108,72 +117,43 @@ fn recover(config: &Config, ask: &dyn Ask, given_up: Option<String>) -> Result<B
         remotes = start_new(&settled, &wal_dir, ask)?;
     } else if !(config.discovery.is_empty() && config.discovery_config.endpoints.is_empty()) {
         tracing::warn!(
-            "wal-dir" = %wal_dir.display(),
+            "wal-dir" = %pinned::resolve(&wal_dir.to_string_lossy()),
             "discovery token is ignored since cluster already initialized; valid logs are found"
         );
     }
-    checkpoint::remove_temporary(&dir.snap()).map_err(|error| error.to_string())?;
-    let (mut wal, Replay { metadata, log, .. }) =
-        open_log(config, &wal_dir).map_err(|error| match error {
-            WalError::Short(broken) => advice::short_log(config, &dir, &wal_dir, &broken),
-            error => error.to_string(),
-        })?;
-    if let Some(database) = dir.database() {
-        let (db, own) = (dir.snap_db(), dir.wal());
-        pairing::check((&wal_dir, &log), (&db, database), &own)?;
-    }
-    let member = MemberId(metadata.node_id);
-    let cluster_id = ClusterId(metadata.cluster_id);
-    let Beginning { index: snapshot_index, term, cluster } = Beginning::find(&dir, &log)?;
-    let mut recovery = Recovery::new(log, (snapshot_index, term))
-        .map_err(|gap| format!("{gap} in {}", dir.snap().display()))?;
-    install_received(&mut dir, snapshot_index)?;
-    dir.remove_old_engines().map_err(|error| error.to_string())?;
-    check_v2_keys(config.v2_deprecation, &cluster)?;
-    let recorded = recovery.log().committed_snapshots().map(|(index, _)| index).max();
-    let released = recorded.unwrap_or(0).max(snapshot_index);
-    let (engine, machine) = match given_up {
-        Some(_) => storeless::stand_in(config, &dir, metadata, recovery.hard_state())?,
-        None => open_machine(config, &mut dir, metadata, released)?,
+    let wal_dir =
+        pinned::pin(&wal_dir).map_err(|error| format!("{}: {error}", wal_dir.display()))?;
+    let check = |dir: &DataDir| {
+        let found = read_log(config, &wal_dir)?;
+        let checked = preflight::check(config, dir, (&wal_dir, &found), given_up.is_some(), ask)?;
+        Ok::<_, String>((found, checked))
     };
-    refuse_older_than_snapshot(&dir, released, machine.position().0)?;
-    let mut state = Agreed { machine, cluster };
+    let (mut found, mut checked) = check(&dir)?;
+    let metadata = found.metadata;
+    let (member, cluster_id) = (MemberId(metadata.node_id), ClusterId(metadata.cluster_id));
+    if let Some(reason) = &checked.plan.ignored_note {
+        tracing::warn!(reason, "ignoring the WAL's sync note; the newest writes may be missing");
+    }
+    let is_only_voter = checked.state.cluster.members().conf_state().voters == [member.0];
+    if checked.plan.is_database_ahead && is_only_voter {
+        restart_log_at_database(&dir, open_log(config, found)?, &checked)?;
+        (found, checked) = check(&dir)?;
+    }
+    let snapshot_index = checked.plan.beginning.index;
+    let is_database_ahead = checked.plan.is_database_ahead;
+    let (engine, mut state, mut recovery) = match &given_up {
+        Some(reason) => storeless::recover(config, &dir, metadata, checked, reason)?,
+        None => recover_store(config, &mut dir, &found, checked)?,
+    };
 
-    let reached = match given_up {
-        Some(_) => state.machine.position().0,
-        None => reached(&dir, &state.machine)?,
-    };
-    recovery.reach(reached).map_err(|gap| {
-        let (file, offset) = wal.end();
-        let gap = format!("{gap} ({} at offset {offset})", file.display());
-        match config.force_new_cluster {
-            true => format!("{}: {gap}", known::AHEAD_OF_LOG),
-            false => gap,
-        }
-    })?;
+    dir.claim();
+    checkpoint::remove_temporary(&dir.snap()).map_err(|error| error.to_string())?;
+    let mut wal = open_log(config, found)?;
     if existed && config.force_new_cluster {
-        let kept = standalone::kept(recovery.hard_state().commit, &recovery.log().tail);
-        recovery.reach(kept).map_err(|gap| gap.to_string())?;
-        feed(&wal, &mut recovery, &mut state)?;
         wal = leave_alone(config, wal, &wal_dir, member, &mut recovery, &state.cluster)?;
+        feed(&wal.reader(), &mut recovery, &mut state)?;
     }
-    feed(&wal, &mut recovery, &mut state)?;
     state.machine.flush_position();
-    // What was in the snapshot was looked at before.
-    let stage = config.v2_deprecation;
-    let is_checked = !release::minor().has_v2 && stage != V2Deprecation::WriteOnlySkipCheck;
-    if is_checked && state.cluster.has_v2_keys() {
-        let stage = stage.as_str();
-        return Err(format!("detected disallowed v2 WAL for stage --v2-deprecation={stage}"));
-    }
-    let (machine, members) = (&state.machine, state.cluster.members());
-    version::admit(members.version(), machine.downgrade())?;
-    upgrade::refuse_skip(member, members, &recovery.log().tail, ask)?;
-    let learners = members.learners();
-    if learners > config.max_learners {
-        // etcd v3.6.17 `membership/cluster.go` ValidateMaxLearnerConfig.
-        return Err(format!("membership: {}", Rejected::TooManyLearners));
-    }
     let hard_state = recovery.hard_state();
     let commit = hard_state.commit;
     if hard_state != recovery.log().hard_state {
@@ -181,19 +161,18 @@ fn recover(config: &Config, ask: &dyn Ask, given_up: Option<String>) -> Result<B
         wal.save(Some(&hard_state), &[], true).map_err(|error| error.to_string())?;
     }
     let checkpoint = match given_up {
-        Some(reason) if members.iter().all(|other| other.id == member.0) => return Err(reason),
-        Some(reason) => {
-            state.machine.give_up(BackendError(reason));
-            Checkpoint::none(&dir.snap())
-        }
+        Some(_) => Checkpoint::none(&dir.snap()),
         None => {
+            storeless::clear_marker(&dir)?;
             let mut checkpoint = open_checkpoint(&mut dir, &engine)?;
             defragment_if_worth_it(config, &engine, &mut state.machine, &mut checkpoint);
             checkpoint
         }
     };
-    let newest_v2 = recovery.newest_v2();
-    let log = recovery.finish(&state, catchup_entries(config));
+    let applied_term = match is_database_ahead {
+        true => recovery.term_at(commit),
+        false => state.machine.position().1,
+    };
     tracing::info!(
         "local-member-id" = %member,
         "cluster-id" = %cluster_id,
@@ -206,17 +185,112 @@ fn recover(config: &Config, ask: &dyn Ask, given_up: Option<String>) -> Result<B
         member,
         cluster_id,
         wal,
-        log,
-        state,
         engine,
         remotes,
         applied: commit,
+        applied_term,
         existed,
         snapshot_index,
-        newest_v2,
+        newest_v2: recovery.newest_v2(),
+        newest_limited_change: recovery.newest_limited_change(),
+        version_fell_at: recovery.version_fell_at(),
+        log: recovery.finish(&state, catchup_entries(config)),
+        state,
         checkpoint,
         dir,
     })
+}
+
+/// Opens the store and brings it up to the commit index. If that fails, an engine that was made for
+/// it is removed again.
+fn recover_store(
+    config: &Config,
+    dir: &mut DataDir,
+    wal: &Inspected,
+    Preflight { log, plan, trust, .. }: Preflight,
+) -> Result<(Arc<Engine>, Agreed, Recovery), String> {
+    let Beginning { index, term, cluster } = plan.beginning;
+    if plan.received.is_some() {
+        dir.install_received(index).map_err(|error| error.to_string())?;
+        tracing::warn!(
+            "snapshot-index" = index,
+            "put the database that came with the snapshot into its place"
+        );
+    }
+    let prepared = dir.abandon_inaccessible_engine().and_then(|()| dir.remove_old_engines());
+    prepared.map_err(|error| error.to_string())?;
+    let new_engine = Some(dir.engine()).filter(|path| !path.exists());
+    let recover = || {
+        let source = EngineSource { log: &log, required_index: plan.required_index, trust };
+        let (engine, machine) = open_machine(config, dir, wal.metadata, source)?;
+        let mut state = Agreed { machine, cluster };
+        let mut recovery = Recovery::new(log, (index, term)).map_err(|gap| gap.to_string())?;
+        if plan.is_database_ahead {
+            tracing::warn!(
+                "consistent-index" = plan.database.0,
+                "last-index" = recovery.log().last_index,
+                "the database is ahead of the WAL: catching up from the leader"
+            );
+        } else {
+            // What the database or the engine has was committed.
+            let reached = state.machine.position().0.max(plan.database.0);
+            recovery.reach(reached).map_err(|gap| gap.to_string())?;
+        }
+        if config.force_new_cluster {
+            let kept = standalone::kept(recovery.hard_state().commit, &recovery.log().tail);
+            recovery.reach(kept).map_err(|gap| gap.to_string())?;
+        }
+        feed(wal.reader(), &mut recovery, &mut state)?;
+        // The engine may have had entries that the log did not know to be committed.
+        preflight::admit(config, &state)?;
+        adopt_restored_version(&mut state);
+        Ok((engine, state, recovery))
+    };
+    recover().inspect_err(|_| drop(new_engine.map(std::fs::remove_dir_all)))
+}
+
+/// Takes the cluster version from the database if no entry has set one, as after a restore. An etcd
+/// 3.6 or 3.7 does so (v3.7.4 `membership/cluster.go` UnsafeLoad), and as leader proposes none.
+fn adopt_restored_version(state: &mut Agreed) {
+    if !release::minor().reads_version_from_database || state.cluster.members().version().is_some()
+    {
+        return;
+    }
+    let fits = |ver: &String| {
+        version::admit(Some(ver), state.machine.downgrade()).is_ok()
+            && version::skipped(ver).is_none()
+    };
+    if let Some(ver) = state.machine.cluster_version().filter(fits) {
+        let cluster_version_set = Some(ClusterVersionSetRequest { ver });
+        state.cluster.apply_v3(&InternalRaftRequest { cluster_version_set, ..Default::default() });
+    }
+}
+
+/// Has the log of an only voter begin after its database, which is ahead of it, as if a leader had
+/// sent that database with a snapshot. Nobody else has the missing entries, and the store would
+/// skip new ones in their place.
+fn restart_log_at_database(dir: &DataDir, mut wal: Wal, checked: &Preflight) -> Result<(), String> {
+    let (before, mut cluster) = (checked.log.hard_state, checked.state.cluster.clone());
+    for learner in checked.state.machine.members().unwrap_or_default().values() {
+        // Rejected for all but those that the missing entries have added.
+        let _ = cluster.change_within(&add_change(learner), usize::MAX);
+    }
+    let (index, term) = match checked.plan.database {
+        (index, 0) => (index, before.term),
+        position => position,
+    };
+    tracing::warn!(
+        "consistent-index" = index,
+        "last-index" = checked.log.last_index,
+        "the database is ahead of the WAL: the log restarts after it"
+    );
+    let (conf_state, tree) = (cluster.members().conf_state(), cluster.tree().image().json().into());
+    let snapshot = Snap { index, term, conf_state, tree };
+    snap::save(&dir.snap(), &snapshot).map_err(|error| error.to_string())?;
+    let hard_state = HardState { term: term.max(before.term), commit: index, ..before };
+    wal.install_snapshot(index, term, &snapshot.conf_state)
+        .and_then(|()| wal.save(Some(&hard_state), &[], true))
+        .map_err(|error| error.to_string())
 }
 
 /// Entries before the snapshot that others may get. What a member of 3.5 has written to the v2
@@ -260,40 +334,49 @@ fn without_log(dir: &DataDir, wal_dir: &Path) -> String {
     }
 }
 
-fn open_log(config: &Config, dir: &Path) -> Result<(Wal, Replay), WalError> {
-    let (mut wal, replay) = match Wal::open(dir) {
-        // Nobody is left whom the member has promised anything.
-        Err(WalError::Short(broken)) if config.force_new_cluster => {
-            tracing::warn!(error = %broken, "the new cluster begins with what is left of the log");
-            promise::forget(dir)?;
-            Wal::open(dir)?
-        }
-        opened => opened?,
-    };
+/// Reads and locks the log, without changing it.
+fn read_log(config: &Config, dir: &Path) -> Result<Inspected, String> {
+    let mut found = wal::read(dir, &mut |_, _| {}).map_err(|error| error.to_string())?;
+    // Nobody is left whom the member has promised anything.
+    if let Some(broken) = found.broken.take_if(|_| config.force_new_cluster) {
+        tracing::warn!(error = %broken, "the new cluster begins with what is left of the log");
+    }
+    Ok(found)
+}
+
+/// Opens the log for appending, and starts its sync note anew.
+fn open_log(config: &Config, found: Inspected) -> Result<Wal, String> {
+    let repaired_at = found.torn.then_some(found.end.1);
+    let mut wal = Wal::resume(found).map_err(|error| error.to_string())?;
     wal.begin_promising();
-    if let Some(offset) = replay.repaired_at {
+    if let Some(offset) = repaired_at {
         tracing::warn!(offset, "repaired the torn tail of the WAL");
     }
     if config.unsafe_no_fsync {
         tracing::warn!("writing without fsync: a crash of the machine loses acknowledged writes");
         wal.stop_syncing();
     }
-    Ok((wal, replay))
+    Ok(wal)
 }
 
 /// Has members, tree and store take part in the committed entries that they lack.
-fn feed(wal: &Wal, recovery: &mut Recovery, state: &mut Agreed) -> Result<(), String> {
+fn feed(log: &WalReader, recovery: &mut Recovery, state: &mut Agreed) -> Result<(), String> {
     let ahead = recovery.ahead();
     if !ahead.is_empty() {
         let promotions = Promotions::find(&state.machine, state.cluster.members());
         let mut visit = |entry: Entry| {
             let done = recovery.feed(state, &entry, Time::of_day(SystemClock.unix()));
             let done = done.map_err(WalError::Stopped)?;
+            if let EntryContent::Change(changed) = &done.asked
+                && let Err(rejected) = &changed.outcome
+            {
+                tracing::warn!(error = %rejected, index = entry.index, "rejected a conf change");
+            }
             promotions.fed(entry.index, &done);
             Ok(())
         };
         let (from, commit) = ahead.into_inner();
-        wal.reader().for_each(from, commit, &mut visit).map_err(|error| error.to_string())?;
+        log.for_each(from, commit, &mut visit).map_err(|error| error.to_string())?;
     }
     let mended = recovery.mend(state).map_err(|error| error.to_string())?;
     if mended > 0 {
@@ -327,17 +410,9 @@ fn leave_alone(
     );
     wal.save(Some(&state), &entries, true).map_err(|error| error.to_string())?;
     drop(wal);
-    let (wal, replay) = open_log(config, wal_dir).map_err(|error| error.to_string())?;
-    recovery.rewritten(replay.log);
-    Ok(wal)
-}
-
-/// The entry that the database file or the engine has reached: whichever is further, it was
-/// committed.
-fn reached(dir: &DataDir, machine: &Machine) -> Result<u64, String> {
-    let database = dir.database().map_or(Ok(0), import::consistent_index);
-    let database = database.map_err(|error| format!("{}: {error}", dir.snap_db().display()))?;
-    Ok(machine.position().0.max(database))
+    let found = read_log(config, wal_dir)?;
+    recovery.rewritten(found.summary().map_err(|error| error.to_string())?);
+    open_log(config, found)
 }
 
 /// Whether a snapshot may hold keys of the v2 API (etcd v3.5.17 `server.go`
@@ -353,39 +428,6 @@ pub(super) fn check_v2_keys(stage: V2Deprecation, cluster: &Cluster) -> Result<(
         ));
     }
     tracing::warn!("detected custom v2store content: there are keys of the v2 API");
-    Ok(())
-}
-
-/// An etcd that ended between taking a leader's snapshot and giving its database the name leaves
-/// one that is older than the snapshot (etcd v3.5.17 `server/etcdserver/backend.go`
-/// recoverSnapshotBackend).
-fn install_received(dir: &mut DataDir, snapshot_index: u64) -> Result<(), String> {
-    // One that cannot be read is told of when the engine is opened.
-    let reached =
-        dir.database().map_or(0, |database| import::consistent_index(database).unwrap_or(0));
-    if reached < snapshot_index
-        && dir.install_received(snapshot_index).map_err(|error| error.to_string())?
-    {
-        tracing::warn!(
-            "consistent-index" = reached,
-            "snapshot-index" = snapshot_index,
-            "put the database that came with the snapshot into its place"
-        );
-    }
-    Ok(())
-}
-
-/// What the newest snapshot covers may be in no entry of the log any more.
-fn refuse_older_than_snapshot(dir: &DataDir, newest: u64, engine_index: u64) -> Result<(), String> {
-    if newest > engine_index {
-        let db = dir.snap_db();
-        return Err(format!(
-            "{}: the log has a snapshot at index {newest}, but {} is at {engine_index}, and there \
-             is no {newest:016x}.snap.db that came with it: the database is an older one",
-            known::NO_DATABASE,
-            db.display()
-        ));
-    }
     Ok(())
 }
 

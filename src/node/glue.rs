@@ -1,6 +1,6 @@
 //! The small adapters between layers that do not know each other.
 
-use crate::actors::messages::ToRaft;
+use crate::actors::messages::{ToDiskKeeper, ToRaft};
 use crate::actors::published::Published;
 use crate::base::ids::{ClusterId, MemberId};
 use crate::base::url::Url;
@@ -83,13 +83,14 @@ impl Ask for AskPeers {
 pub struct Sink {
     shared: Arc<Published>,
     raft: OnceLock<Recipient<ToRaft>>,
+    disk_keeper: OnceLock<Recipient<ToDiskKeeper>>,
     v2_deprecation: V2Deprecation,
 }
 
 impl Sink {
     /// Refuses messages until [`Sink::connect`].
     pub fn new(shared: Arc<Published>, v2_deprecation: V2Deprecation) -> Sink {
-        Sink { shared, raft: OnceLock::new(), v2_deprecation }
+        Sink { shared, raft: OnceLock::new(), disk_keeper: OnceLock::new(), v2_deprecation }
     }
 
     /// Raft may take a snapshot only if the member can follow: a tree that cannot be read would be
@@ -99,6 +100,12 @@ impl Sink {
         let members = snapshot.get_metadata().get_conf_state();
         let cluster = Cluster::from_snapshot(&snapshot.data, members)?;
         boot::check_v2_keys(self.v2_deprecation, &cluster)
+    }
+
+    /// From now on DiskKeeper hears of snapshots that do not fit.
+    pub fn connect_disk_keeper(&self, keeper: Recipient<ToDiskKeeper>) {
+        let first = self.disk_keeper.set(keeper).is_ok();
+        assert!(first, "DiskKeeper is connected once");
     }
 
     /// From now on messages are taken.
@@ -159,6 +166,12 @@ impl RaftSink for Sink {
 
     fn is_known(&self, id: MemberId) -> bool {
         self.shared.members().get(id).is_some()
+    }
+
+    fn snapshot_too_large(&self, bytes: u64) {
+        if let Some(keeper) = self.disk_keeper.get() {
+            let _ = keeper.try_send(ToDiskKeeper::SnapshotTooLarge(bytes));
+        }
     }
 
     fn removed_by_peer(&self, _peer: MemberId) {

@@ -40,6 +40,7 @@ use crate::node::boot::Booted;
 use crate::node::ending::Stop;
 use crate::node::start::Member;
 use crate::transport::tls::Connector;
+use futures_util::FutureExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -87,21 +88,28 @@ async fn member(config: Config, stop: &Stop) -> Result<(), String> {
     let booted = recover(&config, &connector).await?;
     let member = start::start(&config, connector.clone(), provider, booted).await?;
 
-    let core = &member.core;
+    let core = &member.core.clone();
     let (stop_serving, stopping) = watch::channel(false);
     serve::peers(&tls, listeners.peer, &member, &stopping);
     let pages = serve::Pages::new(&config, &tls, core, &member.reads);
     serve::metrics(&tls, listeners.metrics, &pages, &stopping);
     publish::spawn_monitors(core, &config, &connector, &stopping);
+    let mut published = std::pin::pin!(publish::publish(core, &config, &connector).fuse());
     tokio::select! {
-        () = publish::publish(core, &config, &connector) => {}
+        () = &mut published => {}
+        // It cannot publish itself until it has space, and must pass liveness probes meanwhile.
+        () = core.shared.standby() => {}
         () = serve::removed(&core.shared) => return Ok(()),
     }
     let tracer = serve::clients(&config, &tls, listeners.clients, &member, &pages, stopping)?;
     stop.ready();
-    let is_member = tokio::select! {
-        () = stop.asked() => true,
-        () = serve::removed(&core.shared) => false,
+    let mut removed = std::pin::pin!(serve::removed(&core.shared));
+    let is_member = loop {
+        tokio::select! {
+            () = stop.asked() => break true,
+            () = &mut removed => break false,
+            () = &mut published => {}
+        }
     };
     member.serving.send_replace(false);
     if is_member {

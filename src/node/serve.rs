@@ -1,7 +1,7 @@
 //! Listeners: what is served where, and the line that says so.
 
 use crate::actors::core::Core;
-use crate::actors::messages::ToStore;
+use crate::actors::messages::{ToDiskKeeper, ToStore};
 use crate::actors::published::Published;
 use crate::base::budget::Parts;
 use crate::base::release;
@@ -21,7 +21,7 @@ use crate::transport::app::App;
 use crate::transport::edge_threads::EdgeThreads;
 use crate::transport::http1::{Answers, Signal};
 use crate::transport::listen::{self, Listener, ServeOptions};
-use crate::transport::rafthttp::stores;
+use crate::transport::rafthttp::{disk_notice, stores};
 use crate::transport::tls::{self, TlsInfo};
 use crate::v2http;
 use parking_lot::Mutex;
@@ -173,9 +173,14 @@ pub fn peers(
     let (shared, store) = (core.shared.clone(), member.store.clone());
     let hash = Arc::new(move |rev| shared.require_store().and_then(|()| reads.hash_kv(rev)));
     let stores =
-        stores::router(core.transport.clone(), move |asked| store.do_send(ToStore::Asked(asked)));
+        stores::router(member.stores.clone(), move |asked| store.do_send(ToStore::Asked(asked)));
+    let keeper = member.disk_keeper.clone();
+    let disks = disk_notice::router(core.transport.clone(), move |id, is_full| {
+        let _ = keeper.try_send(ToDiskKeeper::Peer { id, is_full });
+    });
     let pages = http::peer_router(core.clone(), hash);
-    let app = core.transport.router().merge(pages).merge(stores).fallback(http::not_found);
+    let app =
+        core.transport.router().merge(pages).merge(stores).merge(disks).fallback(http::not_found);
     for (url, listener) in listeners {
         let options = ServeOptions {
             tls: url.is_tls().then(|| tls.peer.clone()).flatten(),

@@ -8,10 +8,10 @@ use crate::actors::compactor::Compactor;
 use crate::actors::core::{self, Core};
 use crate::actors::corruption::{self, Checker, Corruption};
 use crate::actors::defragment::Defragmenter;
-use crate::actors::disk_keeper::DiskKeeper;
+use crate::actors::disk_keeper::{DiskKeeper, DiskKeeperDeps};
 use crate::actors::inbox::{Inbox, Outlet};
 use crate::actors::lease_keeper::{self, LeaseKeeper};
-use crate::actors::messages::{ToLeaseKeeper, ToRaft, ToStore};
+use crate::actors::messages::{ToDiskKeeper, ToLeaseKeeper, ToRaft, ToStore};
 use crate::actors::published::Published;
 use crate::actors::raft::{Parts, RaftActor};
 use crate::actors::rt;
@@ -33,9 +33,9 @@ use crate::mvcc::auto_compact::Retention;
 use crate::node::boot::{self, Booted};
 use crate::node::glue::{self, Sink};
 use crate::raft::driver::{Driver, Settings};
-use crate::storage::aside::Outvoted;
 use crate::storage::engine::Current;
 use crate::storage::image::{Image, StoreImage};
+use crate::storage::markers::{Outvoted, UnverifiedMarker};
 use crate::storage::wal::{Spare, Wal, WalReader};
 use crate::transport::rafthttp::stores::Stores;
 use crate::transport::rafthttp::{self, Pool, Transport};
@@ -55,6 +55,8 @@ pub struct Member {
     pub serving: Arc<watch::Sender<bool>>,
     pub raft: Recipient<ToRaft>,
     pub store: Recipient<ToStore>,
+    pub disk_keeper: Recipient<ToDiskKeeper>,
+    pub stores: Arc<Stores>,
     pub checkpointing: checkpointer::Running,
     pub engine: Current,
 }
@@ -131,7 +133,13 @@ pub async fn start(
         trigger.note_v2(base.clock.now());
     }
     // What stands in the log before the snapshot was not read.
-    base.shared.publish_outdated(booted.snapshot_index.max(booted.newest_v2));
+    let outdated = booted.snapshot_index.max(booted.newest_v2).max(booted.newest_limited_change);
+    base.shared.publish_outdated(outdated);
+    if booted.version_fell_at > 0 {
+        trigger.insist();
+        base.shared.version_fell(booted.version_fell_at);
+    }
+    let stores = Arc::new(Stores::new(transport.clone()));
     let (viewed, sender) = (engine.clone(), transport.clone());
     let snapshots = store::SnapshotParts {
         has_periodic_checks: !config.experimental_corrupt_check_time.is_zero()
@@ -139,8 +147,9 @@ pub async fn start(
         trigger,
         view: Box::new(move || viewed.now().view()),
         send: Box::new(move |snapshot| sender.send_snapshot(snapshot)),
-        stores: Arc::new(Stores::new(transport.clone())),
+        stores: stores.clone(),
         outvoted: Outvoted::of(dir.member()),
+        unverified: UnverifiedMarker::of(&dir.member()),
     };
     let (pace, store_shared) = (base.pace(), base.shared.clone());
     let store = StoreActor::start_in_arbiter(&rt::thread(), move |_| {
@@ -162,7 +171,8 @@ pub async fn start(
         clock: base.clock.clone(),
         tick_interval: base.tick_interval,
     };
-    base.disk_keeper(dir.snap(), wal.spare());
+    let disk_keeper = base.disk_keeper(dir.snap(), wal.spare(), &transport);
+    sink.connect_disk_keeper(disk_keeper.clone());
     let entries = wal.reader();
     let raft = raft(parts, driver, wal, sink).await?;
     let checkpointing = checkpointer::Parts {
@@ -200,6 +210,7 @@ pub async fn start(
         leader: Pool::new(base.connector),
         transport,
         strict_reconfig: config.strict_reconfig_check,
+        max_learners: config.max_learners,
         clock: base.clock,
         election_timeout: base.election_timeout,
         tick_interval: base.tick_interval,
@@ -211,7 +222,7 @@ pub async fn start(
     });
     let reads = Reads { reader: base.reader, quota, image };
     let (core, reads) = (Arc::new(core), Arc::new(reads));
-    Ok(Member { core, reads, serving, raft, store, checkpointing, engine })
+    Ok(Member { core, reads, serving, raft, store, disk_keeper, stores, checkpointing, engine })
 }
 
 /// What everybody may read from the beginning, and the inbox that RaftActor will look into.
@@ -227,7 +238,7 @@ fn publish(booted: &Booted) -> (Arc<Published>, Outlet) {
         machine.alarms(),
         inbox,
     ));
-    shared.publish_applied(booted.applied, machine.position().1);
+    shared.publish_applied(booted.applied, booted.applied_term);
     shared.publish_downgrade(machine.downgrade().map(str::to_owned));
     shared.set_auth(machine.auth_reader());
     shared.publish_given_up(machine.damage().map(|damage| damage.0.clone()));
@@ -383,11 +394,16 @@ impl Base<'_> {
         }
     }
 
-    fn disk_keeper(&self, dir: PathBuf, spare: Arc<Spare>) {
-        let shared = self.shared.clone();
-        rt::supervise(&rt::thread(), self.clock.clone(), move || {
-            DiskKeeper::new(dir.clone(), spare.clone(), shared.clone())
-        });
+    fn disk_keeper(
+        &self,
+        dir: PathBuf,
+        spare: Arc<Spare>,
+        transport: &Transport,
+    ) -> Recipient<ToDiskKeeper> {
+        let (shared, clock) = (self.shared.clone(), self.clock.clone());
+        let deps = DiskKeeperDeps { dir, spare, shared, transport: transport.clone(), clock };
+        let make = move || DiskKeeper::new(deps.clone());
+        rt::supervise(&rt::thread(), self.clock.clone(), make).recipient()
     }
 
     fn pace(&self) -> store::Pace {

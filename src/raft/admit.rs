@@ -48,6 +48,8 @@ pub enum Refused {
     BadSnapshotMembers,
     #[error("snapshot contradicts the log at the commit index")]
     SnapshotContradictsCommit,
+    #[error("snapshot for a member whose disk is full")]
+    SnapshotInStandby,
 }
 
 /// The member's own position, which messages are held against.

@@ -137,6 +137,17 @@ impl<A: Archive> Driver<A> {
         }
     }
 
+    /// This member's ID.
+    pub fn member(&self) -> MemberId {
+        self.member
+    }
+
+    /// Becomes a follower without a leader. Term and vote stay.
+    pub(super) fn step_down(&mut self) {
+        let term = self.raw.raft.term;
+        self.raw.raft.become_follower(term, raft::INVALID_ID);
+    }
+
     fn is_voter(&self) -> bool {
         self.raw.raft.prs().conf().voters().contains(self.member.0)
     }
@@ -348,8 +359,7 @@ impl<A: Archive> Driver<A> {
         self.raw.mut_store().set_conf_state(state.clone());
         if self.leads_from_outside() && self.is_saving() {
             // Once they are saved the crate would look for this member's own progress.
-            let term = self.raw.raft.term;
-            self.raw.raft.become_follower(term, raft::INVALID_ID);
+            self.step_down();
         }
         Ok(state)
     }

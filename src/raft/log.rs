@@ -29,6 +29,13 @@ pub struct LogSummary {
 }
 
 impl LogSummary {
+    /// The term of an entry that the log has.
+    pub fn term(&self, index: u64) -> Option<u64> {
+        let runs = self.term_runs.partition_point(|(first, _)| *first <= index);
+        let is_inside = (self.first_index..=self.last_index).contains(&index);
+        runs.checked_sub(1).filter(|_| is_inside).map(|run| self.term_runs[run].1)
+    }
+
     pub fn committed_snapshots(&self) -> impl Iterator<Item = (u64, u64)> {
         let commit = self.hard_state.commit;
         self.snapshots.iter().copied().filter(move |(index, _)| *index <= commit)

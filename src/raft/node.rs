@@ -3,9 +3,12 @@
 //! [`Deed`]s go out; the disk and the way to peers are an [`Outside`]. RaftActor drives it, and the
 //! simulation.
 
+mod apply_backlog;
 mod changes;
 mod forwarded;
+mod lost_log;
 mod stalls;
+mod standby;
 
 use crate::base::ids::MemberId;
 use crate::base::limits;
@@ -17,9 +20,12 @@ use crate::raft::log::Archive;
 use crate::raft::reads::Reads;
 use crate::raft::sending::Sending;
 use crate::raft::turn::World;
+use apply_backlog::ApplyBacklog;
 use bytes::Bytes;
 use changes::Changes;
 use forwarded::Forwarded;
+use lost_log::LostLog;
+use standby::Participation;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -101,6 +107,9 @@ pub struct RaftNode<A: Archive, W, R> {
     last_write: Instant,
     /// In which term, and when, this member last gave up leading because of its disk.
     handed_over: Option<(u64, Instant)>,
+    participation: Participation,
+    lost_log: Option<LostLog>,
+    backlog: ApplyBacklog,
 }
 
 /// Keeps back the messages that are to leave with a snapshot.
@@ -156,6 +165,9 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
             sending: Sending::default(),
             last_write: now,
             handed_over: None,
+            participation: Participation::Active,
+            lost_log: None,
+            backlog: ApplyBacklog::new(apply_backlog::BACKLOG_BYTES_MAX),
         }
     }
 
@@ -197,17 +209,34 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         self.leader_only.push(term, payloads);
     }
 
+    /// Takes a peer's message. It may be dropped, as the network may drop it.
     pub fn step(&mut self, message: Message) -> Result<(), Refused> {
-        let message = self.keep_forwarded(message);
-        match message.and_then(|message| self.changes.hold_back(message, &self.driver)) {
-            Some(message) => self.driver.step(message),
+        if self.participation == Participation::Standby {
+            // Its database must not stay on the full disk.
+            let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
+            return if is_snapshot { Err(Refused::SnapshotInStandby) } else { Ok(()) };
+        }
+        if self.backlog.drops(&message) {
+            return Ok(());
+        }
+        match self.keep_forwarded(message) {
+            Some(message) => self.step_unless_log_is_lost(message),
             None => Ok(()),
         }
     }
 
-    /// One heartbeat interval has passed. Whether read indexes have to be asked for again.
+    /// Advances raft's timers by so many ticks, unless this member must not campaign.
+    pub fn advance(&mut self, ticks: usize) {
+        if self.participation != Participation::Standby && self.lost_log.is_none() {
+            (0..ticks).for_each(|_| self.driver.tick());
+        }
+    }
+
+    /// One heartbeat interval has passed. Whether read indexes have to be asked for again. After an
+    /// error the member must stop.
     pub fn tick(&mut self, now: Instant, outside: &mut impl Outside) -> Result<bool, String> {
-        self.driver.tick();
+        self.tick_lost_log()?;
+        self.advance(1);
         self.forwarded.tick(self.driver.election_ticks());
         let asks_again = self.reads.retry(now);
         if let Some(since) = outside.busy_since() {
@@ -224,6 +253,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
     /// Forgets who waits in vain while nothing commits.
     pub fn sweep(&mut self) {
         self.registered.retain(|(_, waiter)| !(self.gone.proposer)(waiter));
+        self.forget_abandoned_changes();
     }
 
     /// What raft's turns up to this number had to save is on disk; there may be another turn now.
@@ -243,6 +273,12 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
     ) -> Result<Option<Vec<Deed<W, R>>>, String> {
         let mut deeds = Vec::new();
         self.applied(applied);
+        // IMPORTANT: a new commit index or role is published before any message tells a peer of it.
+        // Otherwise a follower could answer a client, whose next call finds the leader unaware.
+        self.follow_standing(&mut deeds);
+        if !deeds.is_empty() {
+            return Ok(Some(deeds));
+        }
         self.hand_on_forwarded();
         // What comes while the disk is at work shares its next turn.
         let stall = outside.busy_since().map(|since| now.saturating_duration_since(since));
@@ -277,6 +313,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         if !entries.is_empty() {
             let is_change = |e: &&Entry| e.entry_type != EntryType::EntryNormal as i32;
             self.changes.untaken.extend(entries.iter().filter(is_change).map(|e| e.index));
+            self.backlog.push(&entries);
             let waiters = std::mem::take(&mut self.registered);
             let apply = Apply { waiters, entries, standing: self.standing };
             deeds.push(Deed::Tell(StoreWork::Apply(apply)));
@@ -298,6 +335,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
     /// Tells raft what the store has applied, up to the first change of members that it has not
     /// taken.
     pub fn applied(&mut self, applied: u64) {
+        self.backlog.applied(applied);
         let first = self.changes.untaken.front();
         self.driver.applied(first.map_or(applied, |first| applied.min(first - 1)));
     }

@@ -40,6 +40,16 @@ pub struct Changed {
     pub conf_state: ConfState,
 }
 
+impl Changed {
+    /// Whether a member with another `--max-learners` might decide this change differently.
+    pub fn depends_on_max_learners(&self) -> bool {
+        match &self.outcome {
+            Ok(PeerChange::Add(member)) => member.is_learner && self.conf_state.learners.len() > 1,
+            outcome => *outcome == Err(Rejected::TooManyLearners),
+        }
+    }
+}
+
 /// What an applied entry gave.
 #[derive(Clone)]
 pub struct Done {
@@ -74,7 +84,7 @@ impl Agreed {
         let mut version_fell = false;
         let (id, members_changed, asked) = if let Some(change) = Change::of(entry) {
             let (id, changed);
-            (id, changed, result) = self.change(change);
+            (id, changed, result) = self.change(index, change);
             (id, changed.outcome.is_ok(), EntryContent::Change(Box::new(changed)))
         } else {
             match payload(entry).map_err(|error| error.to_string())? {
@@ -109,14 +119,17 @@ impl Agreed {
         Ok(Done { id, asked, result, effects, members_changed, version_fell })
     }
 
-    fn change(&mut self, change: Change) -> (u64, Changed, Result<Reply>) {
-        let (id, outcome) = match &change {
-            Change::V1(change) => {
+    fn change(&mut self, index: u64, change: Change) -> (u64, Changed, Result<Reply>) {
+        let is_replay = index <= self.machine.position().0;
+        let record = is_replay.then(|| self.machine.membership_record()).flatten();
+        let (id, outcome) = match (&change, record) {
+            (Change::V1(change), Some(record)) => (change.id, self.cluster.replay(change, &record)),
+            (Change::V1(change), None) => {
                 let learners_max = self.machine.learners_max();
                 (change.id, self.cluster.change_within(change, learners_max))
             }
             // No member proposes one.
-            Change::V2(_) => (0, Ok(PeerChange::None)),
+            (Change::V2(_), _) => (0, Ok(PeerChange::None)),
         };
         let members = self.cluster.members();
         let conf_state = members.conf_state();

@@ -10,6 +10,7 @@ use super::{Deed, Done, EntryContent, Replica};
 use crate::apply::{Machine, Payload, payload};
 use crate::base::error::Error;
 use crate::base::ids::MemberId;
+use crate::cluster::members::Members;
 use crate::mvcc::backend::BackendError;
 use crate::pb::raftpb::Entry;
 use crate::raft::driver::Change;
@@ -22,9 +23,17 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub struct CatchUp {
     /// The entries to feed it.
     pub entries: Range<u64>,
+    /// The members after them.
+    members: Members,
 }
 
 impl CatchUp {
+    /// Writes the rows of membership, before any entry is fed: a restart in between takes the
+    /// outcomes of membership changes from them.
+    pub fn begin(&self, machine: &mut Machine) -> Result<(), BackendError> {
+        machine.mend_members(&self.members).map(drop)
+    }
+
     /// Applies the next entry to the store alone. An error is an entry that cannot be read, or
     /// damage.
     pub fn feed(machine: &mut Machine, entry: &Entry) -> Result<(), String> {
@@ -37,7 +46,7 @@ impl CatchUp {
             Payload::V3(request) if !is_attributes(&request) => {
                 drop(machine.apply(index, term, &request))
             }
-            // The rows of members and versions are mended when the store takes its place.
+            // `begin` has written the rows of members and versions.
             Payload::V3(_) | Payload::V2(_) | Payload::Empty => machine.skip(index, term),
         }
         machine.damage().map_or(Ok(()), |damage| Err(damage.to_string()))
@@ -91,7 +100,8 @@ impl<W> Replica<W> {
         }
         self.installing =
             Some(Installing { index: applied, term, cluster: None, held: Vec::new() });
-        Some(CatchUp { entries: index + 1..applied + 1 })
+        let members = self.state.cluster.members().clone();
+        Some(CatchUp { entries: index + 1..applied + 1, members })
     }
 
     /// No machine could be made of it. What has waited, to be told again.

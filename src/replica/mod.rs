@@ -8,6 +8,7 @@ mod entry;
 mod exchange;
 mod recovery;
 mod snapshot;
+mod store_ahead;
 pub mod trail;
 
 pub use entry::{Agreed, Changed, Done, EntryContent};
@@ -20,6 +21,7 @@ use crate::base::error::{Error, Result};
 use crate::base::ids::MemberId;
 use crate::cluster::members::{Members, PeerChange, Rejected};
 use crate::lease;
+use crate::mvcc::backend::BackendError;
 use crate::pb::etcdserverpb as rpc;
 use crate::pb::raftpb::{Entry, Message};
 use crate::raft::driver::Standing;
@@ -28,6 +30,7 @@ use crate::v2::{Image, Time};
 use agreement::Agreement;
 use snapshot::Installing;
 use std::collections::HashMap;
+use store_ahead::StoreAhead;
 use trail::Trail;
 
 /// A conf change that is applied here, for raft.
@@ -77,6 +80,9 @@ pub enum Deed<W> {
     Send(Box<Message>, Image),
     /// For this reason the store lacks what is applied from now on: nobody may read it.
     GaveUp(String),
+    /// For this reason the store is of another history than the log. A restart could not tell, so
+    /// it has to be noted on the disk.
+    Diverged(String),
     /// Another one has taken its place, and has all that is applied.
     Healed,
 }
@@ -98,6 +104,7 @@ pub struct Replica<W> {
     /// Index and term of the newest entry that members and tree have.
     applied: (u64, u64),
     has_store: bool,
+    store_ahead: Option<StoreAhead>,
     trail: Trail,
     agreement: Agreement,
 }
@@ -133,9 +140,15 @@ impl<W> Replica<W> {
             installing: None,
             applied,
             has_store: true,
+            store_ahead: None,
             trail: Trail::behind(applied.0),
             agreement: Agreement::new(own),
         }
+    }
+
+    /// Index of the newest applied entry. The store may be further.
+    pub fn applied_index(&self) -> u64 {
+        self.applied.0
     }
 
     /// Forgets who waits in vain. Whether a NOSPACE alarm is to be proposed again: it did not come
@@ -188,6 +201,10 @@ impl<W> Replica<W> {
             let done = self.state.apply_despite_damage(entry, now);
             let mut done = done.map_err(|error| format!("entry {}: {error}", entry.index))?;
             self.applied = (entry.index, entry.term);
+            if let Some(reason) = self.check_store_ahead(entry, done.id) {
+                batch.deeds.push(Deed::Diverged(reason.clone()));
+                self.state.machine.give_up(BackendError(reason));
+            }
             if let Some(damage) = self.state.machine.damage().cloned() {
                 batch.deeds.extend(self.give_up(damage));
                 done.forget_outcome();
@@ -210,6 +227,10 @@ impl<W> Replica<W> {
             deeds.push(Deed::Answers(answers));
         }
         if !changes.is_empty() {
+            // A restart takes their outcomes from the store, whatever its flags are.
+            if let Err(error) = self.state.machine.persist() {
+                tracing::warn!(%error, "the outcome of a membership change is not on disk yet");
+            }
             let own = Ok(PeerChange::Remove(self.own));
             let is_removed = changes.iter().any(|change| change.changed.outcome == own);
             deeds.extend(is_removed.then_some(Deed::Removed));

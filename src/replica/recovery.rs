@@ -36,6 +36,10 @@ pub struct Recovery {
     fed: u64,
     /// Index of the newest entry fed that was of the v2 store; 0: none.
     newest_v2: u64,
+    /// Index of the newest change fed that depends on `--max-learners`; 0: none.
+    newest_limited_change: u64,
+    /// Index of the newest entry fed that lowered the cluster version; 0: none.
+    version_fell_at: u64,
     /// Rows that membership has left, by their newest state.
     rows: BTreeMap<(Bucket, Bytes), Option<Bytes>>,
 }
@@ -48,7 +52,16 @@ impl Recovery {
             return Err(Gap::BeforeLog { log: log.first_index, snapshot: snapshot.0 });
         }
         let (commit, fed) = (log.hard_state.commit, snapshot.0);
-        Ok(Recovery { log, snapshot, commit, fed, newest_v2: 0, rows: BTreeMap::new() })
+        Ok(Recovery {
+            log,
+            snapshot,
+            commit,
+            fed,
+            newest_v2: 0,
+            newest_limited_change: 0,
+            version_fell_at: 0,
+            rows: BTreeMap::new(),
+        })
     }
 
     /// The engine or the database has the entry at `reached`: it was committed.
@@ -71,6 +84,23 @@ impl Recovery {
         self.newest_v2
     }
 
+    /// Index of the newest membership change after the snapshot that depends on `--max-learners`;
+    /// 0: none.
+    pub fn newest_limited_change(&self) -> u64 {
+        self.newest_limited_change
+    }
+
+    /// Index of the newest entry after the snapshot that lowered the cluster version; 0: none. An
+    /// etcd of the lower version can only start from a snapshot that covers it.
+    pub fn version_fell_at(&self) -> u64 {
+        self.version_fell_at
+    }
+
+    /// The term of an entry of the log, or else that of the snapshot.
+    pub fn term_at(&self, index: u64) -> u64 {
+        self.log.term(index).unwrap_or(self.snapshot.1)
+    }
+
     pub fn log(&self) -> &LogSummary {
         &self.log
     }
@@ -83,13 +113,15 @@ impl Recovery {
     /// Applies an entry; `now` is the time of day. An error ends the start.
     pub fn feed(&mut self, state: &mut Agreed, entry: &Entry, now: Time) -> Result<Done, String> {
         let done = state.apply(entry, now).map_err(|e| format!("entry {}: {e}", entry.index))?;
-        if let EntryContent::Change(changed) = &done.asked
-            && let Err(rejected) = &changed.outcome
-        {
-            tracing::warn!(error = %rejected, index = entry.index, "rejected a conf change");
+        match &done.asked {
+            EntryContent::V2(_) => self.newest_v2 = entry.index,
+            EntryContent::Change(changed) if changed.depends_on_max_learners() => {
+                self.newest_limited_change = entry.index;
+            }
+            _ => {}
         }
-        if let EntryContent::V2(_) = done.asked {
-            self.newest_v2 = entry.index;
+        if done.version_fell {
+            self.version_fell_at = entry.index;
         }
         let left = state.rows_of_members(&done.asked);
         self.rows.extend(left.into_iter().map(|(bucket, key, value)| ((bucket, key), value)));
@@ -98,8 +130,11 @@ impl Recovery {
     }
 
     /// Writes the rows of membership that the engine lacks, made by an etcd or an earlier version,
-    /// say. How many. Members and tree must have all that the engine has.
+    /// say. How many. A store that is ahead of the entries fed keeps its rows.
     pub fn mend(&mut self, state: &mut Agreed) -> Result<usize, BackendError> {
+        if state.machine.position().0 > self.fed {
+            return Ok(0);
+        }
         let left = state.machine.mend(std::mem::take(&mut self.rows))?;
         Ok(left + state.machine.mend_members(state.cluster.members())?)
     }

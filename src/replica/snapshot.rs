@@ -65,13 +65,16 @@ impl<W> Replica<W> {
         if let Some(cluster) = cluster {
             self.state.cluster = cluster;
         }
-        self.applied = (index, term);
+        (self.applied, self.store_ahead) = ((index, term), None);
         self.forget_trail();
         let Agreed { machine, cluster } = &mut self.state;
         machine.skip(index, term);
         machine.flush_position();
+        // The database of an etcd's snapshot may be ahead of its message, with newer members.
         // Damage shows with the next entry.
-        if let Ok(rows @ 1..) = machine.mend_members(cluster.members()) {
+        if machine.position().0 == index
+            && let Ok(rows @ 1..) = machine.mend_members(cluster.members())
+        {
             tracing::info!(rows, "wrote membership rows that the leader's database lacked");
         }
         let mut deeds = vec![
@@ -95,7 +98,7 @@ impl<W> Replica<W> {
     /// on has no less.
     pub fn point(&mut self) -> Point {
         self.state.machine.flush_position();
-        let (index, term) = self.state.machine.position();
+        let (index, term) = self.applied;
         let cluster = &self.state.cluster;
         let conf_state = cluster.members().conf_state();
         Point { index, term, conf_state, tree: cluster.tree().image() }

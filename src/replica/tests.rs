@@ -80,6 +80,7 @@ fn names(deeds: &[Deed<u64>]) -> String {
         Deed::Downgrade(_) => "downgrade".to_owned(),
         Deed::Tokens(_) => "tokens".to_owned(),
         Deed::AuthChanged => "auth".to_owned(),
+        Deed::Diverged(why) => format!("diverged: {why}"),
     };
     deeds.iter().map(name).collect::<Vec<_>>().join(", ")
 }

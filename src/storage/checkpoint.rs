@@ -9,32 +9,30 @@
 //! that is no longer needed is given back.
 
 mod grow;
+mod replacement;
 mod retired;
+mod visits;
 
-use super::bbolt::{Db, FIRST_PAGE, Meta, PAGE_BYTES, Pins, Plan, WriteError};
-use super::datadir::flock;
-use super::engine::{Engine, LastLevel, View};
-use super::fingerprint;
-use super::image::{self, ImageError};
+use super::bbolt::{Db, Meta, PAGE_BYTES, Pins, Plan, WriteError};
+use super::engine::{self, Engine, LastLevel, View};
+use super::image::ImageError;
 use super::import::{self, ImportError};
+use super::{fingerprint, space};
 use crate::base::failpoint;
 use crate::mvcc::backend::BackendError;
 use bytes::Bytes;
 use grow::{Growing, Grown, NotGrown};
-use retired::{Retired, Visits};
-use std::fs::{File, OpenOptions};
+use replacement::Replacement;
+use retired::Retired;
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use visits::Visits;
 
-/// Bytes of a whole file that are written before they are synced: a sync of the log that comes
-/// meanwhile waits for no more than these.
-const REPLACEMENT_CHUNK_BYTES: usize = 128 * 1024;
 /// etcd removes files whose names begin so when it starts.
 const TEMPORARY: &str = "db.tmp.rusd";
-/// Mode of the file (etcd v3.5.17 `backend.go` newBackend).
-const FILE_MODE: u32 = 0o600;
+
 /// Why a checkpoint was not written. The file is what it was.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckpointError {
@@ -123,7 +121,7 @@ pub struct Prepared {
 #[derive(Debug)]
 enum Tree {
     /// A whole one in a file that gets the name.
-    Other(Plan, File),
+    Other(Replacement),
     Grown(Box<Grown>),
 }
 
@@ -176,7 +174,8 @@ impl Checkpoint {
     }
 
     /// Writes what makes the file one of the engine's rows as they are, where nothing that is in
-    /// use stands. The more bytes of new rows are `expected`, the larger the parts of a growth.
+    /// use stands. `expected` are the bytes to be written, about: of a growth they set the size of
+    /// its parts, and a replacement fails at once if they do not fit on the disk.
     pub fn prepare(
         &mut self,
         engine: &Engine,
@@ -185,33 +184,24 @@ impl Checkpoint {
         pace: Pace<'_>,
     ) -> Result<Prepared> {
         let view = engine.view_for_last_level()?;
-        let index = view.consistent_index();
         match self.current.as_mut().filter(|_| way == Way::Grow) {
             Some(current) if current.can_grow() => {
                 // IMPORTANT: before the first page, which changes the file's size and time.
                 engine.writing_origin(fingerprint::state(&current.file)?)?;
                 current.grow(&view, expected, pace)
             }
-            _ => self.prepare_other(view, index, pace),
+            _ => self.prepare_other(view, expected, pace),
         }
     }
 
-    fn prepare_other(&self, view: View, index: u64, pace: Pace<'_>) -> Result<Prepared> {
-        let path = self.dir.join(TEMPORARY);
-        let io = |source| CheckpointError::Io { path: path.clone(), source };
-        match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(io(error)),
-            _ => {}
-        }
-        let options = &mut OpenOptions::new();
-        let options = options.read(true).write(true).create_new(true).mode(FILE_MODE);
-        let file = options.open(&path).map_err(io)?;
-        // IMPORTANT: locked before it gets the name, so that nobody opens it in between.
-        flock(&file, &path).map_err(io::Error::other).map_err(io)?;
-        let plan = write(&file, view, pace)?;
-        let metas = plan.meta_pages(self.next_txid());
-        file.write_all_at(&metas, 0).and_then(|()| file.sync_all()).map_err(io)?;
-        Ok(Prepared { index, bytes: plan.file_bytes(), tree: Tree::Other(plan, file) })
+    fn prepare_other(&self, view: View, expected: u64, pace: Pace<'_>) -> Result<Prepared> {
+        // To defragment is the way out of a full disk. So a file that frees at least as much as it
+        // takes may use the reserve, and so may the first, without which no etcd could start here.
+        let is_relief = self.current.is_none() || expected > 0 && self.bytes() >= 2 * expected;
+        let margins = if is_relief { 0 } else { space::TEMPORARY_FILE_MARGINS };
+        let (index, limits) = (view.consistent_index(), (expected, margins));
+        let replacement = Replacement::write(&self.dir, view, self.next_txid(), limits, pace)?;
+        Ok(Prepared { index, bytes: replacement.plan.file_bytes(), tree: Tree::Other(replacement) })
     }
 
     /// Never lower than before: tools tell the newer of two states by it.
@@ -224,7 +214,7 @@ impl Checkpoint {
     pub fn publish(&mut self, prepared: Prepared, engine: &Engine) -> Result<()> {
         let index = prepared.index;
         match prepared.tree {
-            Tree::Other(plan, file) => self.rename(file, plan, index, engine)?,
+            Tree::Other(replacement) => self.rename(&replacement, index, engine)?,
             Tree::Grown(grown) => self.flip(*grown, index, engine)?,
         }
         if let Some(current) = &self.current {
@@ -240,7 +230,17 @@ impl Checkpoint {
         self.retired.retain_mut(|retired| !retired.wear_down(pace));
     }
 
-    fn rename(&mut self, file: File, plan: Plan, index: u64, engine: &Engine) -> Result<()> {
+    /// Whether another program has the file open, as far as the system tells. Its copy would be
+    /// torn by a growth.
+    pub fn is_being_read(&mut self) -> bool {
+        self.current
+            .as_mut()
+            .and_then(|current| current.visits.as_mut())
+            .is_some_and(Visits::is_open)
+    }
+
+    fn rename(&mut self, replacement: &Replacement, index: u64, engine: &Engine) -> Result<()> {
+        let (file, plan) = (replacement.file.clone(), &replacement.plan);
         let path = self.path();
         let io = |source| CheckpointError::Io { path: path.clone(), source };
         let before = match &self.current {
@@ -251,12 +251,12 @@ impl Checkpoint {
         engine.writing_origin([before, after].concat().into())?;
         failpoint::io(failpoint::CHECKPOINT_RENAME).map_err(io)?;
         std::fs::rename(self.dir.join(TEMPORARY), &path).map_err(io)?;
-        let Plan { root, pages, .. } = plan;
+        let Plan { root, pages, .. } = *plan;
         let txid = self.next_txid();
         let meta = Meta { page_bytes: PAGE_BYTES as u32, root, freelist: None, pages, txid };
         // The lock of the file before ends here, or with the last who reads it: whoever waited for
         // it has a file without a name.
-        let before = self.current.replace(Current::new(Arc::new(file), meta, index));
+        let before = self.current.replace(Current::new(file, meta, index));
         let dir = File::open(&self.dir).and_then(|dir| dir.sync_all());
         if let (Err(_), Some(current)) = (&dir, &mut self.current) {
             (current.in_doubt, current.index) = (true, 0);
@@ -278,22 +278,6 @@ impl Checkpoint {
         (current.in_doubt, current.growing) = (false, Some(growing));
         Ok(())
     }
-}
-
-/// Writes a whole tree behind the place of the meta pages.
-fn write(file: &File, view: View, pace: Pace<'_>) -> Result<Plan> {
-    let mut at = FIRST_PAGE * PAGE_BYTES as u64;
-    let mut stopped = false;
-    let mut sink = |bytes: &[u8]| -> io::Result<()> {
-        failpoint::io(failpoint::CHECKPOINT_WRITE)?;
-        file.write_all_at(bytes, at)?;
-        file.sync_data()?;
-        at += bytes.len() as u64;
-        stopped = !pace();
-        if stopped { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
-    };
-    let written = image::write(view, REPLACEMENT_CHUNK_BYTES, &mut sink);
-    if stopped { Err(CheckpointError::Stopped) } else { Ok(written?) }
 }
 
 impl Current {
@@ -334,10 +318,19 @@ impl Current {
 /// Whether the database file is in a state that the engine's rows go with: not touched since rusd
 /// wrote or imported it. A rewrite that a stop interrupted is no touch.
 pub fn is_known(file: &File, engine: &Engine) -> Result<bool> {
-    if engine.origin() == Some(fingerprint::whole(file)?) {
+    matches_origin(file, (engine.origin(), engine.origin_writing()))
+}
+
+/// [`is_known`] for the engine in `engine_dir`, without opening it. False if either is unreadable.
+pub fn is_known_to(engine_dir: &Path, file: &File) -> bool {
+    matches_origin(file, engine::read_origin(engine_dir)).unwrap_or(false)
+}
+
+fn matches_origin(file: &File, (whole, writing): (Option<Bytes>, Option<Bytes>)) -> Result<bool> {
+    if whole == Some(fingerprint::whole(file)?) {
         return Ok(true);
     }
-    let Some(states) = engine.origin_writing() else { return Ok(false) };
+    let Some(states) = writing else { return Ok(false) };
     Ok(fingerprint::contains(&states, &fingerprint::state(file)?))
 }
 

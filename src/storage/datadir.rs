@@ -1,5 +1,7 @@
 //! The data directory: where things are, and who may use it.
 
+use super::ownership;
+use crate::base::pinned;
 use rustix::fs::FlockOperation;
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::ErrorKind;
@@ -15,6 +17,7 @@ const PERMISSION_BITS: u32 = 0o777;
 const ENGINE: &str = "fjall";
 /// The probe that tells whether a directory can be written, as etcd's.
 const TOUCH: &str = ".touch";
+pub(super) const LOCK_FILE: &str = "rusd.lock";
 
 /// Why the directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -33,42 +36,58 @@ fn io(path: &Path) -> impl FnOnce(std::io::Error) -> DataDirError + '_ {
     move |source| DataDirError::Io { path: path.to_owned(), source }
 }
 
-/// A data directory that this process owns for as long as the value lives.
+/// A data directory that this process owns for as long as the value lives. Its paths are pinned
+/// (`base/pinned.rs`): they stay with the directories that were locked.
 ///
-/// The lock: etcd takes a flock on `member/snap/db`, and so do we; where it is not there yet,
-/// before the checkpoint gets that name. Besides there is a flock on a file of our own,
-/// `member/rusd.lock`, since the database file may be replaced; and what keeps an etcd and us
-/// apart in any case are the locks on the WAL segments (see `wal::Wal`), which both sides take.
+/// The locks: etcd takes a flock on `member/snap/db`, and so do we; where it is not there yet,
+/// before the checkpoint gets that name. Since that file may be replaced, there are flocks on
+/// `member` itself and, for older versions of rusd, on `member/rusd.lock`. What keeps an etcd and
+/// us apart in any case are the locks on the WAL segments (see `wal::Wal`), which both sides take.
 #[derive(Debug)]
 pub struct DataDir {
-    root: PathBuf,
-    /// Holds the flock.
-    _lock: File,
+    member: PathBuf,
+    snap: PathBuf,
+    /// Holds the flock on `member`, where the file system locks directories.
+    _directory_lock: File,
+    lock_file: Option<File>,
     /// `member/snap/db`, if there is one, with its flock.
     database: Option<File>,
 }
 
 impl DataDir {
-    /// Makes what is missing, checks the modes as etcd does, and takes the locks. While another
-    /// process has them it waits, as etcd does: the one before may still be about to end.
+    /// Makes the directories that are missing, checks the modes as etcd does, and takes the locks.
+    /// While another process has them it waits, as etcd does: the one before may still be about to
+    /// end. It leaves no file behind; see [`DataDir::claim`].
     pub fn open(root: &Path) -> Result<DataDir, DataDirError> {
         touch_dir_all(root)?;
-        let member = root.join("member");
-        touch_dir_all(&member)?;
-        let path = member.join("rusd.lock");
-        let lock = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(FILE_MODE)
-            .open(&path)
-            .map_err(io(&path))?;
-        flock(&lock, &path)?;
-        let mut dir = DataDir { root: root.to_owned(), _lock: lock, database: None };
-        dir.database = lock_database(&dir.snap_db())?;
-        touch_dir_all(&dir.snap())?;
-        Ok(dir)
+        let named = root.join("member");
+        touch_dir_all(&named)?;
+        let member = pinned::pin(&named).map_err(io(&named))?;
+        let directory_lock = File::open(&member).map_err(io(&named))?;
+        // NFS locks only what is open for writing.
+        let is_locked = flock(&directory_lock, &named).is_ok();
+        let path = member.join(LOCK_FILE);
+        let lock_file = match open_lock_file(&path, !is_locked) {
+            Ok(file) => flock(&file, &path).map(|()| Some(file))?,
+            // Missing, or left by another user.
+            Err(_) if is_locked => None,
+            Err(error) => return Err(io(&path)(error)),
+        };
+        let snap = named.join("snap");
+        touch_dir_all(&snap)?;
+        let snap = pinned::pin(&snap).map_err(io(&snap))?;
+        let database = lock_database(&snap.join("db"))?;
+        Ok(DataDir { member, snap, _directory_lock: directory_lock, lock_file, database })
+    }
+
+    /// Creates the lock file, once the start will not be refused.
+    pub fn claim(&mut self) {
+        if self.lock_file.is_none() {
+            // An older rusd that has it waits for the database's lock, or fails on the WAL's.
+            let try_lock = FlockOperation::NonBlockingLockExclusive;
+            let file = open_lock_file(&self.member.join(LOCK_FILE), true).ok();
+            self.lock_file = file.filter(|file| rustix::fs::flock(file, try_lock).is_ok());
+        }
     }
 
     /// etcd's database file, if there is one.
@@ -106,7 +125,7 @@ impl DataDir {
 
     /// `member`.
     pub fn member(&self) -> PathBuf {
-        self.root.join("member")
+        self.member.clone()
     }
 
     /// `member/wal`, which [`super::wal::Wal`] makes.
@@ -116,7 +135,7 @@ impl DataDir {
 
     /// `member/snap`.
     pub fn snap(&self) -> PathBuf {
-        self.member().join("snap")
+        self.snap.clone()
     }
 
     /// `member/snap/db`.
@@ -145,15 +164,42 @@ impl DataDir {
         self.member().join(format!("{ENGINE}-stand-in"))
     }
 
-    /// Removes engines that a newer one has replaced. To be called before any is open.
+    /// Removes engines that a newer one has replaced. To be called before any is open. One that
+    /// cannot be removed only costs space, and is logged.
     pub fn remove_old_engines(&self) -> Result<(), DataDirError> {
-        let member = self.member();
-        let newest = newest_engine(&member);
-        let old = engines(&member).into_iter().map(|name| member.join(name));
-        old.filter(|path| *path != newest)
-            .chain(Some(self.stand_in_engine()).filter(|path| path.exists()))
-            .try_for_each(|path| std::fs::remove_dir_all(&path).map_err(io(&path)))
+        let newest = self.engine();
+        let old = engines(&self.member).into_iter().map(|name| self.member.join(name));
+        for path in old.filter(|path| *path != newest) {
+            if let Err(error) = std::fs::remove_dir_all(&path) {
+                tracing::warn!(path = %path.display(), %error, "failed to remove an old engine");
+            }
+        }
+        let stand_in = self.stand_in_engine();
+        match std::fs::remove_dir_all(&stand_in) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(io(&stand_in)(error)),
+            _ => Ok(()),
+        }
     }
+
+    /// Begins a new engine beside one that this user cannot use, as after a run by root.
+    pub fn abandon_inaccessible_engine(&self) -> Result<(), DataDirError> {
+        let engine = self.engine();
+        if !engine.exists() || ownership::is_accessible(&engine) {
+            return Ok(());
+        }
+        tracing::warn!(dir = %engine.display(), "the engine has another user's files: rebuilding");
+        let next = self.engine_at(0);
+        std::fs::create_dir(&next).map_err(io(&next))
+    }
+}
+
+fn open_lock_file(path: &Path, create: bool) -> std::io::Result<File> {
+    let options = &mut OpenOptions::new();
+    let file = options.read(true).write(true).create(create).mode(FILE_MODE).open(path)?;
+    if create {
+        ownership::inherit(&file, path);
+    }
+    Ok(file)
 }
 
 /// The directory of `member` in which its engine is.

@@ -40,6 +40,13 @@ pub fn state(file: &File) -> Result<Bytes, Error> {
     Ok(digest(&metas(file)?))
 }
 
+/// A digest of each meta page, in hexadecimal. A transaction changes one of the two.
+pub fn meta_pages(file: &File) -> Result<[String; 2], Error> {
+    let metas = metas(file)?;
+    let (first, second) = metas.split_at(META_BYTES as usize);
+    Ok([first, second].map(|page| digest(page).iter().map(|byte| format!("{byte:02x}")).collect()))
+}
+
 /// What [`state`] will be when the meta page `id` is this one.
 pub fn state_with(file: &File, id: u64, page: &[u8]) -> Result<Bytes, Error> {
     let mut metas = metas(file)?;

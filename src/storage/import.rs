@@ -48,6 +48,8 @@ pub enum Trust {
     Known,
     /// Anybody may have.
     Unknown,
+    /// Anybody may have, and [`verify`] has looked it through.
+    Verified,
 }
 
 /// Lets an empty engine rest on the file at `path`, and leaves the file's fingerprint and its
@@ -59,11 +61,7 @@ pub fn import(path: &Path, file: &File, trust: Trust, engine: &Engine) -> Result
     let db = Db::open(file)?;
     let bytes = db.meta().bytes();
     if trust == Trust::Unknown {
-        tracing::info!(bytes, "importing etcd's database: checking it");
-        db.check()?;
-        if db.bucket(b"meta")?.is_none() {
-            return Err(ImportError::NotEtcd("there is no bucket meta".to_owned()));
-        }
+        verify(file)?;
     }
     let mut import = Import { engine, pending: Vec::new(), pending_bytes: 0 };
     let mut position = Batch { revision: newest_revision(&db)?, ..Batch::default() };
@@ -93,7 +91,7 @@ pub fn import(path: &Path, file: &File, trust: Trust, engine: &Engine) -> Result
     let took = SystemClock.now().duration_since(begun);
     let index = position.consistent_index;
     match trust {
-        Trust::Unknown => {
+        Trust::Unknown | Trust::Verified => {
             tracing::info!(bytes, "consistent-index" = index, ?took, "imported etcd's database");
         }
         Trust::Known => {
@@ -101,6 +99,28 @@ pub fn import(path: &Path, file: &File, trust: Trust, engine: &Engine) -> Result
         }
     }
     Ok(())
+}
+
+/// Reads every page of a file that is about to be imported.
+pub fn verify(file: &File) -> Result<(), ImportError> {
+    let db = Db::open(file)?;
+    tracing::info!(bytes = db.meta().bytes(), "importing etcd's database: checking it");
+    db.check()?;
+    if db.bucket(b"meta")?.is_none() {
+        return Err(ImportError::NotEtcd("there is no bucket meta".to_owned()));
+    }
+    Ok(())
+}
+
+/// Whether no entry was ever applied to the file. etcd creates such a file before it joins a
+/// cluster, and leaves it if that fails.
+pub fn is_blank(file: &File) -> bool {
+    let has_nothing = || -> Result<bool, ImportError> {
+        Ok(consistent_index(file)? == 0
+            && newest_revision(&Db::open(file)?)? == 0
+            && rows(file, b"members")?.is_empty())
+    };
+    file.metadata().is_ok_and(|found| found.len() == 0) || has_nothing().unwrap_or(false)
 }
 
 /// Checks the file as a whole, as an import does: the raft index that it has reached.

@@ -1,8 +1,8 @@
 //! etcd's `.snap` files: where raft's log was cut, and the v2 store at that point
 //! (etcd v3.5.17 `server/etcdserver/api/snap/snapshotter.go`).
 
-use super::import;
 use super::streamed::Streamed;
+use super::{import, ownership, space};
 use crate::base::clock::{Clock, SystemClock};
 use crate::base::failpoint;
 use crate::obs::metrics::metrics;
@@ -52,6 +52,9 @@ pub enum SnapError {
     /// The file is damaged.
     #[error("snapshot: {path}: {reason}")]
     Corrupt { path: PathBuf, reason: String },
+    /// A database of at least `bytes` would take the disk's reserve.
+    #[error("snapshot: {dir}: no space left on device for a database of {bytes} bytes")]
+    NoSpace { dir: PathBuf, bytes: u64 },
 }
 
 /// Reads a file's bytes.
@@ -101,6 +104,7 @@ pub fn save(dir: &Path, snap: &Snap) -> Result<(), SnapError> {
         let options = &mut OpenOptions::new();
         let options = options.write(true).create(true).truncate(true).mode(FILE_MODE);
         let mut file = options.open(&path)?;
+        ownership::inherit(&file, &path);
         file.write_all(&bytes)?;
         let begun = SystemClock.now();
         file.sync_all()?;
@@ -120,6 +124,7 @@ pub fn save(dir: &Path, snap: &Snap) -> Result<(), SnapError> {
 #[derive(Debug)]
 pub struct Received {
     out: Streamed,
+    written_bytes: u64,
     temporary: PathBuf,
     path: PathBuf,
     index: u64,
@@ -137,11 +142,34 @@ impl Received {
         let file = options.open(&temporary);
         let file = file.map_err(|source| SnapError::Io { path: temporary.clone(), source })?;
         let path = dir.join(format!("{index:016x}{DATABASE_SUFFIX}"));
-        Ok(Received { out: Streamed::new(file), temporary, path, index, begun: SystemClock.now() })
+        ownership::inherit(&file, &temporary);
+        let (out, begun) = (Streamed::new(file), SystemClock.now());
+        Ok(Received { out, written_bytes: 0, temporary, path, index, begun })
     }
 
-    /// Adds to it.
+    /// Fails with [`SnapError::NoSpace`] unless so many bytes fit beside the disk's reserve.
+    pub fn expecting(self, bytes: u64) -> Result<Received, SnapError> {
+        self.require_space(bytes).map(|()| self)
+    }
+
+    fn require_space(&self, bytes: u64) -> Result<(), SnapError> {
+        let dir = self.path.parent().unwrap_or(Path::new("."));
+        if space::has_room(dir, bytes, space::TEMPORARY_FILE_MARGINS) {
+            return Ok(());
+        }
+        let bytes = self.written_bytes.saturating_add(bytes);
+        Err(SnapError::NoSpace { dir: dir.to_owned(), bytes })
+    }
+
+    /// The name that [`Received::finish`] gives it.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Adds to it, unless that would take the disk's reserve.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), SnapError> {
+        self.require_space(bytes.len() as u64)?;
+        self.written_bytes += bytes.len() as u64;
         let written = failpoint::io(failpoint::SNAP_RECEIVE);
         let written = written.and_then(|()| self.out.write_all(bytes));
         written.map_err(|source| SnapError::Io { path: self.temporary.clone(), source })
@@ -219,7 +247,11 @@ pub fn purge(dir: &Path, index: u64, keep: usize) -> Result<(), SnapError> {
 fn names(dir: &Path, suffix: &str) -> Result<Vec<String>, SnapError> {
     let io = |source| SnapError::Io { path: dir.to_owned(), source };
     let mut names = Vec::new();
-    for entry in std::fs::read_dir(dir).map_err(io)? {
+    let entries = match std::fs::read_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(names),
+        entries => entries.map_err(io)?,
+    };
+    for entry in entries {
         let name = entry.map_err(io)?.file_name();
         names.extend(name.into_string().ok().filter(|name| name.ends_with(suffix)));
     }
@@ -234,8 +266,14 @@ pub fn newest(dir: &Path, recorded: &[(u64, u64)]) -> Result<Option<Snap>, SnapE
     let names = names(dir, SUFFIX)?;
     for name in names.into_iter().rev() {
         let path = dir.join(name);
-        let read = std::fs::read(&path);
-        let bytes = read.map_err(|source| SnapError::Io { path: path.clone(), source })?;
+        let bytes = match std::fs::read(&path) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                tracing::warn!(path = %path.display(), %error, "passed over an unreadable snapshot");
+                continue;
+            }
+            Err(source) => return Err(SnapError::Io { path, source }),
+        };
         match parse(bytes.into()) {
             Ok(snap) if recorded.contains(&(snap.index, snap.term)) => return Ok(Some(snap)),
             Ok(snap) => tracing::info!(

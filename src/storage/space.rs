@@ -9,6 +9,13 @@ const MARGIN_BYTES: u64 = 8 * 1024 * 1024;
 /// Of a small file system a margin is no more than this part.
 const MARGIN_PART: u64 = 32;
 
+/// The reserve, in margins (32 MiB): with less free space a disk counts as full.
+pub const RESERVE_MARGINS: u64 = 4;
+/// Margins that a temporary file leaves free, so that it does not make the disk count as full.
+pub const TEMPORARY_FILE_MARGINS: u64 = 5;
+/// Margins with which a full disk counts as having space again.
+pub const RESUME_MARGINS: u64 = 6;
+
 /// Whether so many bytes can be written in `dir`, and so many margins are left then. Yes, if the
 /// system does not tell.
 pub fn has_room(dir: &Path, bytes: u64, margins: u64) -> bool {
@@ -19,7 +26,8 @@ pub fn has_room(dir: &Path, bytes: u64, margins: u64) -> bool {
         return true;
     };
     let in_bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-    let wanted = bytes + margins * MARGIN_BYTES.min(in_bytes(found.f_blocks) / MARGIN_PART);
+    let margin = MARGIN_BYTES.min(in_bytes(found.f_blocks) / MARGIN_PART);
+    let wanted = bytes.saturating_add(margins * margin);
     // Some of what is free is kept for some users, as a rule for root.
     in_bytes(found.f_bavail) >= wanted || in_bytes(found.f_bfree) >= wanted && gets(dir, wanted)
 }

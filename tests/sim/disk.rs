@@ -13,6 +13,7 @@ use rusd::raft::log::{Archive, LogSummary};
 use rusd::storage::wal::promise::Reach;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// Newest batches of the store that a crash may lose.
@@ -244,6 +245,8 @@ pub struct Engine {
     batches: Mutex<Vec<Batch>>,
     /// The first of them, which a crash does not lose: they came with a snapshot.
     imported: usize,
+    /// How many were flushed last, which a crash does not lose either.
+    flushed: AtomicUsize,
     /// For each part of the saved index, how many batches there were at its end.
     ends: Mutex<Vec<usize>>,
     pub failure: OnceLock<BackendError>,
@@ -257,9 +260,10 @@ impl Engine {
     /// What a crash leaves: everything but some of the newest batches.
     pub fn after_crash(&self, chance: &mut Chance) -> Engine {
         let batches = self.batches();
-        let newest = (batches.len() - self.imported) as u64;
+        let flushed = self.flushed.load(Ordering::Relaxed);
+        let newest = (batches.len() - self.imported.max(flushed)) as u64;
         let lost = chance.below(BATCHES_LOST_MAX.min(newest) + 1) as usize;
-        let left = Engine { imported: self.imported, ..Engine::default() };
+        let left = Engine { imported: self.imported, flushed: flushed.into(), ..Engine::default() };
         batches[..batches.len() - lost].iter().for_each(|batch| left.submit(batch.clone()));
         // A saved index counts once the rows before its end are there for good.
         let ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
@@ -334,6 +338,7 @@ impl Backend for Engine {
     }
 
     fn flush(&self) -> Result<(), BackendError> {
+        self.flushed.store(self.batches().len(), Ordering::Relaxed);
         self.rows.flush()
     }
 

@@ -66,6 +66,8 @@ const COMMIT_LOOK_INTERVAL: Duration = Duration::from_millis(5);
 const COMMIT_WAIT_AT_STOP: Duration = Duration::from_secs(2);
 /// How long a start waits for the compaction that it goes on with: the file is the smaller for it.
 const COMPACTION_WAIT_AT_START: Duration = Duration::from_secs(300);
+/// How long checkpoints wait for a program that has the file open.
+const COPY_WAIT_MAX: Duration = Duration::from_secs(60);
 /// What a thread that is in no hurry adds to its nice value.
 const NICE: i32 = 10;
 /// Pauses between attempts after an error: doubled from the first to the last.
@@ -261,6 +263,7 @@ pub fn start(
         replaced: Vec::new(),
         recorded: 0,
         purge_at: now,
+        copied_since: None,
     };
     let builder = std::thread::Builder::new().name("checkpointer".into());
     let thread = builder.spawn(move || rt::or_abort("checkpointer", || worker.run()))?;
@@ -285,6 +288,8 @@ struct Worker {
     /// Index of the newest snapshot that the WAL has recorded since the start; 0: none.
     recorded: u64,
     purge_at: Instant,
+    /// Since when another program has had the file open.
+    copied_since: Option<Instant>,
 }
 
 impl Worker {
@@ -335,6 +340,9 @@ impl Worker {
             if !is_awaited && !self.hurry && now < patient && engine.is_compacting_at_start() {
                 continue;
             }
+            if self.waits_for_copy(now) && !is_awaited && !self.hurry {
+                continue;
+            }
             drop(engine);
             if let Err(error) = self.work()
                 && !self.handle.0.is_over()
@@ -342,6 +350,16 @@ impl Worker {
                 self.failed(&error);
             }
         }
+    }
+
+    /// Whether the file is to stay as it is, since another program is copying it. Pages that are
+    /// reused meanwhile would tear the copy.
+    fn waits_for_copy(&mut self, now: Instant) -> bool {
+        if !self.parts.checkpoint.is_being_read() {
+            self.copied_since = None;
+            return false;
+        }
+        now - *self.copied_since.get_or_insert(now) < COPY_WAIT_MAX
     }
 
     fn install(&mut self, replacement: Replacement, store: &Recipient<ToStore>) {
@@ -451,8 +469,11 @@ impl Worker {
         let mut rest = self.pace();
         let mut pace = || !paced || rest();
         let engine = self.parts.engine.now();
-        let lag = self.parts.shared.checkpoint_lag();
-        let prepared = match self.parts.checkpoint.prepare(&engine, way, lag, &mut pace) {
+        let expected = match way {
+            Way::Grow => self.parts.shared.checkpoint_lag(),
+            Way::Replace => self.parts.reader.size_in_use_bytes(),
+        };
+        let prepared = match self.parts.checkpoint.prepare(&engine, way, expected, &mut pace) {
             Err(error @ CheckpointError::CannotGrow(_)) => {
                 tracing::debug!(%error, "replacing etcd's database file");
                 // From now on the next one is a replacement, and waits until the budget allows it.
@@ -461,6 +482,8 @@ impl Worker {
             prepared => prepared?,
         };
         self.wait_for_commit(prepared.index())?;
+        // The marker of a wrong store describes the file as it is.
+        self.parts.shared.require_store().map_err(|_| CheckpointError::Stopped)?;
         let (index, bytes) = (prepared.index(), prepared.bytes());
         self.parts.checkpoint.publish(prepared, &engine)?;
         self.parts.shared.publish_checkpointed(log_bytes);

@@ -12,7 +12,7 @@ use crate::actors::rt;
 use crate::base::clock::Clock;
 use crate::base::limits::LOG_UNSAVED_BYTES_MAX;
 use crate::pb::raftpb::{Entry, HardState};
-use crate::storage::wal::{Wal, WalError};
+use crate::storage::wal::{Spare, Wal, WalError};
 use actix::Addr;
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
@@ -64,15 +64,17 @@ struct Writer {
 /// RaftActor's end of it. When it goes, the thread ends with what it has.
 pub(super) struct LogWriter {
     writer: Arc<Writer>,
+    spare: Arc<Spare>,
     clock: Arc<dyn Clock>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl LogWriter {
     pub(super) fn new(wal: Wal, clock: Arc<dyn Clock>) -> LogWriter {
+        let spare = wal.spare();
         let (wal, desk) = (Mutex::new(wal), Mutex::default());
         let writer = Writer { wal, desk, work: Condvar::new(), done: Condvar::new() };
-        LogWriter { writer: Arc::new(writer), clock, thread: None }
+        LogWriter { writer: Arc::new(writer), spare, clock, thread: None }
     }
 
     /// Starts the thread; a failed write ends the member.
@@ -126,6 +128,16 @@ impl LogWriter {
         });
         // An error has ended the process.
         let _ = wait.recv();
+    }
+
+    /// Whether the WAL can take these entries, after those that are queued.
+    pub(super) fn has_space_for(&self, entries: &[Entry]) -> bool {
+        if entries.is_empty() {
+            return true;
+        }
+        let bytes = entries.iter().map(|entry| entry.data.len()).sum::<usize>();
+        let queued = self.writer.desk.lock().bytes;
+        self.spare.has_space_for((queued + bytes) as u64)
     }
 
     /// Since when the disk has been at work; `None` if it has nothing to do.

@@ -20,6 +20,9 @@ struct Answered(MemberId, Option<Heard>);
 impl StoreActor {
     /// One round of questions.
     pub(super) fn compare(&mut self, ctx: &mut Context<Self>) {
+        if self.verification.is_some() {
+            return;
+        }
         for (id, wanted) in self.replica.questions() {
             let Some(member) = self.replica.state.cluster.members().get(id).cloned() else {
                 continue;
@@ -39,7 +42,13 @@ impl StoreActor {
     /// Who has asked may have gone.
     pub(super) fn answer(&mut self, asked: Asked) {
         match asked {
-            Asked::Marks(wanted, reply) => drop(reply.send(self.replica.answer(wanted))),
+            Asked::Marks(wanted, reply) => match &self.verification {
+                None => drop(reply.send(self.replica.answer(wanted))),
+                // It only repeats its donor, so it does not count as a voter.
+                Some(verification) if verification.differs => drop(reply.send(Heard::Foreign)),
+                // Without a reply a dispute waits, as for a voter that is down.
+                Some(_) => {}
+            },
             Asked::Store(index_min, reply) => {
                 let replica = &mut self.replica;
                 let is_sound = replica.has_store()
@@ -53,6 +62,13 @@ impl StoreActor {
                     drop(reply.send(Box::new(StoreImage::new(view))));
                 }
             }
+        }
+    }
+
+    /// Notes on the disk that the store is wrong, so that a restart does not serve it.
+    pub(super) fn mark_store_wrong(&self, reason: &str) {
+        if let Err(error) = self.snapshots.outvoted.write(reason) {
+            tracing::error!(%error, "cannot note on the disk that the store is wrong");
         }
     }
 
@@ -77,9 +93,11 @@ impl StoreActor {
                 let reason = format!("entry {index} has done something else on members {names}");
                 self.healing.take_only_from(right);
                 self.give_up(BackendError(reason.clone()), ctx);
-                if let Err(error) = self.snapshots.outvoted.write(&reason) {
-                    tracing::error!(%error, "cannot note on the disk that the store is wrong");
-                }
+                self.mark_store_wrong(&reason);
+            }
+            // A learner's store serves no quorum, and must not stop the cluster's writes.
+            Finding::NobodyRight(index) if self.shared.standing().is_learner => {
+                tracing::error!(index, "no majority of stores agrees; a learner raises no alarm");
             }
             Finding::NobodyRight(index) => {
                 if self.shared.alarms().iter().all(|raised| raised.alarm() != AlarmType::Corrupt) {

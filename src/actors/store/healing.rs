@@ -11,6 +11,7 @@ use crate::actors::inbox::Ask;
 use crate::actors::messages::ToLeaseKeeper;
 use crate::actors::rt;
 use crate::base::ids::MemberId;
+use crate::base::pinned;
 use crate::cluster::members::Member;
 use crate::mvcc::backend::BackendError;
 use crate::obs::metrics::metrics;
@@ -112,6 +113,7 @@ impl StoreActor {
     }
 
     pub(super) fn gave_up(&mut self, reason: String) {
+        let reason = pinned::resolve(&reason).into_owned();
         if self.others().is_empty() {
             rt::fatal(&reason);
         }
@@ -130,6 +132,10 @@ impl StoreActor {
         let is_damaged = !self.replica.has_store() || self.replica.state.machine.flaw().is_some();
         metrics().store_damaged.set(is_damaged.into());
         let now = self.pace.clock.now();
+        if self.shared.is_disk_full() && self.healing.since.is_some() {
+            // No store would fit, and a restart would not help: the time limits wait for space.
+            self.healing.since = Some(now);
+        }
         if let Some(since) = self.healing.since {
             self.hand_over(now - since);
             if now - since >= NO_STORE_MAX {
@@ -150,6 +156,7 @@ impl StoreActor {
         let mut voters = self.others();
         voters
             .retain(|other| !other.is_learner && self.snapshots.stores.reaches(MemberId(other.id)));
+        voters.retain(|other| !self.shared.disk().is_down(MemberId(other.id)));
         if self.shared.standing().is_leader && !voters.is_empty() {
             let turn = (waited.as_secs() / HAND_OVER_SECONDS) as usize % voters.len();
             // The next round asks again.
@@ -181,6 +188,7 @@ impl StoreActor {
         if fetched.index <= self.shared.commit_durable()
             && let Some(catch_up) = self.replica.exchange(fetched.index)
         {
+            self.require_verification(fetched.donor);
             let replacement = Replacement::Store(fetched.file, catch_up);
             self.snapshots.trigger.install(replacement, ctx.address().recipient());
             return Stage::Idle;

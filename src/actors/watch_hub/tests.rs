@@ -76,6 +76,7 @@ impl World {
             let parts = SnapshotParts {
                 stores: no_stores(),
                 has_periodic_checks: false,
+                unverified: crate::storage::markers::UnverifiedMarker::of("".as_ref()),
                 outvoted: Outvoted::of(Default::default()),
                 trigger,
                 view,

@@ -7,6 +7,7 @@ use crate::cli::config::Config;
 use crate::mvcc::backend::Backend as _;
 use crate::obs::log::known;
 use crate::obs::metrics::metrics;
+use crate::raft::log::LogSummary;
 use crate::storage::bbolt::Pins;
 use crate::storage::checkpoint::{self, Checkpoint, CheckpointError, Way};
 use crate::storage::datadir::DataDir;
@@ -16,6 +17,9 @@ use crate::storage::wal::Metadata;
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
+
+/// Why an engine is rebuilt that is ahead of the log, as in a copy of a running member.
+const STALE: &str = "it has applied entries that the WAL does not have";
 
 pub(super) fn options(config: &Config) -> Options {
     Options {
@@ -35,19 +39,39 @@ fn min_lease_ttl(election_timeout_ms: u64) -> i64 {
     i64::try_from(millis.div_ceil(1000)).unwrap_or(i64::MAX)
 }
 
+/// What an engine must fit.
+#[derive(Clone, Copy)]
+pub(super) struct EngineSource<'a> {
+    pub log: &'a LogSummary,
+    /// The log has every entry after this one.
+    pub required_index: u64,
+    /// Whether the database file has been read through.
+    pub trust: Trust,
+}
+
+impl EngineSource<'_> {
+    /// Whether the log has the entry that an engine has applied last, or begins after it.
+    fn has_entry(&self, (index, term): (u64, u64)) -> bool {
+        index < self.log.first_index || self.log.term(index) == Some(term)
+    }
+}
+
 /// Opens the engine and the machine on it; damage found on the way means a rebuild from etcd's
-/// database file, if there is one, and the log, which has every entry behind the one at `released`.
+/// database file, if there is one, and the log.
 pub(super) fn open_machine(
     config: &Config,
     dir: &mut DataDir,
     metadata: Metadata,
-    released: u64,
+    source: EngineSource<'_>,
 ) -> Result<(Arc<Engine>, Machine), String> {
     let mut damage = String::new();
     for _ in 0..2 {
-        let (engine, options) = (Arc::new(open_engine(dir, metadata, released)?), options(config));
+        let (engine, options) = (Arc::new(open_engine(dir, metadata, source)?), options(config));
         engine.set_memtables_max(options.memory.memtables);
         match Machine::open(engine.clone(), options) {
+            Ok(machine) if machine.position().0 < source.required_index => {
+                return Err(format!("{}: the engine is older than the log", known::NO_DATABASE));
+            }
             Ok(machine) => return Ok((engine, machine)),
             Err(error) => {
                 tracing::warn!(%error, "the engine is damaged: rebuilding it");
@@ -69,8 +93,12 @@ pub(super) fn open_at(path: &Path, metadata: Metadata) -> Result<Opened, String>
 /// Opens the engine on etcd's database file, its last level. Where the file is not the one that the
 /// engine was with, or is ahead of it, the engine is made again from the file: whoever changed that
 /// meant it, and after a kill the log has the rest.
-fn open_engine(dir: &mut DataDir, metadata: Metadata, released: u64) -> Result<Engine, String> {
-    let path = dir.engine();
+fn open_engine(
+    dir: &mut DataDir,
+    metadata: Metadata,
+    source: EngineSource<'_>,
+) -> Result<Engine, String> {
+    let (path, released) = (dir.engine(), source.required_index);
     let open = || open_at(&path, metadata);
     let Opened { engine, kind } = open()?;
     let afresh = |engine: Engine, reason: &str| {
@@ -83,9 +111,12 @@ fn open_engine(dir: &mut DataDir, metadata: Metadata, released: u64) -> Result<E
     };
     let db = dir.snap_db();
     let Some(database) = dir.database() else {
-        return match engine.lacks(None) {
-            true => afresh(engine, &format!("{} is gone, and had its revisions", db.display())),
-            false => Ok(engine),
+        return match (engine.lacks(None), source.has_entry(engine.position())) {
+            (true, _) => {
+                afresh(engine, &format!("{} is gone, and had its revisions", db.display()))
+            }
+            (_, false) => afresh(engine, STALE),
+            (false, true) => Ok(engine),
         };
     };
     let named = |error: &dyn std::fmt::Display| format!("{}: {error}", db.display());
@@ -94,9 +125,10 @@ fn open_engine(dir: &mut DataDir, metadata: Metadata, released: u64) -> Result<E
         let file = database.try_clone().map_err(|error| named(&error))?;
         LastLevel::of(&db, Arc::new(file), &Pins::default()).map_err(|error| named(&error))
     };
-    if trust == Trust::Known {
-        let reached = import::consistent_index(database).map_err(|error| named(&error))?;
-        let ours = engine.position().0;
+    let reached = import::consistent_index(database).map_err(|error| named(&error))?;
+    let ours = engine.position().0;
+    let is_stale = ours > reached && !source.has_entry(engine.position());
+    if trust == Trust::Known && !is_stale {
         if reached < released && ours >= released && !engine.lacks(None) {
             // The log does not go on from the file, but does from the engine.
             dir.forget_database();
@@ -111,9 +143,11 @@ fn open_engine(dir: &mut DataDir, metadata: Metadata, released: u64) -> Result<E
         }
     }
     let reason = match trust {
+        Trust::Known if is_stale => STALE,
         Trust::Known => "etcd's database file is further than it",
-        Trust::Unknown => "etcd's database file is not the one that rusd imported or wrote last",
+        _ => "etcd's database file is not the one that rusd imported or wrote last",
     };
+    let trust = if source.trust == Trust::Verified { Trust::Verified } else { trust };
     let engine = afresh(engine, reason)?;
     import::import(&db, database, trust, &engine).map_err(|error| named(&error))?;
     Ok(engine)

@@ -7,10 +7,11 @@ use crate::apply::{Machine, Options};
 use crate::base::failpoint;
 use crate::cli::config::Config;
 use crate::replica::CatchUp;
-use crate::storage::aside::{self, Outvoted};
+use crate::storage::aside;
 use crate::storage::checkpoint::Checkpoint;
 use crate::storage::datadir::DataDir;
 use crate::storage::import::{self, Trust};
+use crate::storage::markers::Outvoted;
 use crate::storage::wal::{Metadata, WalError, WalReader};
 use std::fs::File;
 use std::path::Path;
@@ -96,6 +97,7 @@ impl Installer {
 
     fn feed(&self, machine: &mut Machine, catch_up: &CatchUp) -> Result<()> {
         machine.want_events(false);
+        catch_up.begin(machine)?;
         let visit = &mut |entry| CatchUp::feed(machine, &entry).map_err(WalError::Stopped);
         Ok(self.log.for_each(catch_up.entries.start, catch_up.entries.end - 1, visit)?)
     }

@@ -2,29 +2,41 @@
 //! files stay as they are until that is there; an empty engine stands in for them.
 
 use super::engine::{open_at, options};
+use super::preflight::Preflight;
 use crate::apply::Machine;
 use crate::cli::config::Config;
-use crate::pb::raftpb::HardState;
-use crate::storage::aside::Outvoted;
+use crate::mvcc::backend::BackendError;
+use crate::replica::{Agreed, Recovery};
 use crate::storage::bbolt::Db;
 use crate::storage::datadir::DataDir;
 use crate::storage::engine::Engine;
 use crate::storage::import;
+use crate::storage::markers::Outvoted;
 use crate::storage::wal::{Metadata, Wal};
 use std::fs::File;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
 /// Why the store was outvoted in an earlier life, if it was. Who forces a new cluster means it.
-pub(super) fn outvoted(config: &Config) -> Result<Option<String>, String> {
-    let note = Outvoted::of(config.data_dir.join("member"));
-    let Some(reason) = note.read() else { return Ok(None) };
-    let path = note.path().display().to_string();
+pub(super) fn outvoted(config: &Config) -> Option<String> {
+    let marker = Outvoted::of(config.data_dir.join("member"));
+    let reason = marker.read()?;
     if config.force_new_cluster {
         tracing::warn!(reason, "the new cluster begins with a store that was outvoted");
-        return note.remove().map(|()| None).map_err(|error| format!("{path}: {error}"));
+        return None;
     }
-    Ok(Some(format!("{path} says that the store is wrong: {reason}")))
+    Some(format!("{} says that the store is wrong: {reason}", marker.path().display()))
+}
+
+/// Removes the marker of a wrong store from a member that starts with its store all the same.
+pub(super) fn clear_marker(dir: &DataDir) -> Result<(), String> {
+    let marker = Outvoted::of(dir.member());
+    let path = marker.path();
+    if !path.exists() {
+        return Ok(());
+    }
+    tracing::warn!(path = %path.display(), "removing a marker that does not apply to this store");
+    marker.remove().map_err(|error| format!("{}: {error}", path.display()))
 }
 
 /// What is damaged about the database file of a member whose start has failed. One that is whole
@@ -52,18 +64,25 @@ pub(super) fn damage(config: &Config) -> Option<String> {
     Some(format!("{}: {what}", path.display()))
 }
 
-/// An empty machine that passes over all that is committed.
-pub(super) fn stand_in(
+/// The members as of the commit index, with an empty machine that was given up for `reason`. Fails
+/// with that reason if there is no other member.
+pub(super) fn recover(
     config: &Config,
     dir: &DataDir,
     metadata: Metadata,
-    state: HardState,
-) -> Result<(Arc<Engine>, Machine), String> {
+    Preflight { state: Agreed { cluster, .. }, recovery, .. }: Preflight,
+    reason: &str,
+) -> Result<(Arc<Engine>, Agreed, Recovery), String> {
+    if cluster.members().iter().all(|member| member.id == metadata.node_id) {
+        return Err(reason.to_owned());
+    }
+    dir.remove_old_engines().map_err(|error| error.to_string())?;
     let engine = Arc::new(open_at(&dir.stand_in_engine(), metadata)?.engine);
     let machine = Machine::open(engine.clone(), options(config));
     let mut machine = machine.map_err(|error| error.to_string())?;
-    // As far as it can be read, the database still tells a log that is too short for it.
-    let reached = dir.database().and_then(|database| import::consistent_index(database).ok());
-    machine.skip(state.commit.max(reached.unwrap_or(0)), state.term);
-    Ok((engine, machine))
+    let commit = recovery.hard_state().commit;
+    machine.skip(commit, recovery.term_at(commit));
+    machine.flush_position();
+    machine.give_up(BackendError(reason.to_owned()));
+    Ok((engine, Agreed { machine, cluster }, recovery))
 }

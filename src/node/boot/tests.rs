@@ -3,12 +3,9 @@
 use super::*;
 use crate::base::url::Url;
 use crate::cli::tests::serve as config_of;
-use crate::cluster::members::add_change;
 use crate::mvcc::backend::{Backend as _, Batch, Bucket, RowReader as _};
 use crate::pb::mvccpb::KeyValue;
-use crate::pb::raftpb::{Entry, HardState};
 use crate::storage::bbolt::testing::{consistent_index, file};
-use crate::storage::snap::{self, Snap};
 use bytes::Bytes;
 use prost::Message as _;
 
@@ -186,7 +183,7 @@ fn boot_imports_the_database_and_each_change_of_it() {
     assert!(error.contains("hole: revision 12"), "{error}");
     std::fs::write(&db, [7; 20_000]).unwrap();
     let error = boot(&config, &Nobody).err().unwrap();
-    assert!(error.contains("snap/db: checkpoint: bbolt: no valid meta page"), "{error}");
+    assert!(error.contains("snap/db: bbolt: no valid meta page"), "{error}");
     write_database(dir.path(), 2..6, 10);
     assert_eq!(boot_revision(&config), 5);
     std::fs::remove_dir_all(dir.path().join("member/wal")).unwrap();

@@ -6,6 +6,7 @@ use super::outlet::Outlet;
 use super::sampler::Sampler;
 use super::write_to;
 use crate::base::clock::{Clock as _, SystemClock};
+use crate::base::pinned;
 use serde_json::Value;
 use std::cell::{Cell, RefCell};
 use std::fmt::{self, Write as _};
@@ -31,6 +32,9 @@ impl fmt::Debug for Json {
         write!(f, "{}", self.0)
     }
 }
+
+/// Fields that may name files of the data directory.
+const PATH_FIELDS: &[&str] = &["dir", "error", "file", "path", "reason"];
 
 /// Crates whose chatter is cut off below warnings.
 const QUIET: &[&str] = &[
@@ -177,8 +181,13 @@ impl Visit for Fields<'_> {
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        if field.name() != "message" {
-            push_name(self.0, field.name());
+        if field.name() == "message" {
+            return;
+        }
+        push_name(self.0, field.name());
+        if PATH_FIELDS.contains(&field.name()) {
+            push_text(self.0, &pinned::resolve(value));
+        } else {
             push_text(self.0, value);
         }
     }

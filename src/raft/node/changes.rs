@@ -4,8 +4,8 @@
 
 use super::{Deed, Outside, RaftNode};
 use crate::base::limits::CHANGES_PENDING_MAX;
-use crate::pb::raftpb::{ConfChange, ConfState, Message};
-use crate::raft::driver::{Change, Driver};
+use crate::pb::raftpb::{ConfChange, ConfState};
+use crate::raft::driver::Change;
 use crate::raft::log::Archive;
 use std::collections::VecDeque;
 
@@ -13,30 +13,13 @@ use std::collections::VecDeque;
 pub(super) struct Changes<W> {
     /// Asked for here, each proposed when raft would take it.
     asked: VecDeque<(ConfChange, W)>,
-    /// The same from followers, as they came.
-    forwarded: VecDeque<Message>,
     /// Indexes of those that the store has and raft has not taken yet.
     pub(super) untaken: VecDeque<u64>,
 }
 
 impl<W> Default for Changes<W> {
     fn default() -> Self {
-        Changes { asked: VecDeque::new(), forwarded: VecDeque::new(), untaken: VecDeque::new() }
-    }
-}
-
-impl<W> Changes<W> {
-    /// Keeps a follower's proposal for which it is too early; any other message comes back.
-    pub(super) fn hold_back<A: Archive>(
-        &mut self,
-        message: Message,
-        driver: &Driver<A>,
-    ) -> Option<Message> {
-        if self.forwarded.len() >= CHANGES_PENDING_MAX || !driver.holds_back(&message) {
-            return Some(message);
-        }
-        self.forwarded.push_back(message);
-        None
+        Changes { asked: VecDeque::new(), untaken: VecDeque::new() }
     }
 }
 
@@ -51,16 +34,15 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         Ok(())
     }
 
+    pub(super) fn forget_abandoned_changes(&mut self) {
+        self.changes.asked.retain(|(_, waiter)| !(self.gone.proposer)(waiter));
+    }
+
     pub(super) fn hand_on_change(&mut self, deeds: &mut Vec<Deed<W, R>>) {
         if !self.driver.takes_changes() {
             return;
         }
-        if let Some(message) = self.changes.forwarded.pop_front() {
-            // Refused if this member does not lead any more, as if it had come now.
-            let _ = self.driver.step(message);
-            return;
-        }
-        self.changes.asked.retain(|(_, waiter)| !(self.gone.proposer)(waiter));
+        self.forget_abandoned_changes();
         let Some((change, waiter)) = self.changes.asked.pop_front() else { return };
         match self.driver.propose_change(&change) {
             Ok(()) => self.registered.push((change.id, waiter)),

@@ -1,6 +1,6 @@
-//! Proposals of other members that come while leadership changes hands. Raft would drop them, and
-//! their callers would wait for the request timeout. To raft one that was kept is one that the
-//! network has delayed.
+//! Proposals of other members that raft would drop: all while leadership changes hands, and a
+//! membership change while another is pending. Their callers would wait for the request timeout.
+//! To raft, one that was kept is one that the network has delayed.
 
 use super::RaftNode;
 use crate::pb::raftpb::{Entry, Message, MessageType};
@@ -27,6 +27,11 @@ fn bytes_of(message: &Message) -> usize {
 }
 
 impl Forwarded {
+    #[cfg(test)]
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// One heartbeat interval has passed, of which an election timeout has `election_ticks`.
     pub(super) fn tick(&mut self, election_ticks: usize) {
         self.ticks += 1;
@@ -41,7 +46,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
     pub(super) fn keep_forwarded(&mut self, message: Message) -> Option<Message> {
         let forwarded = &mut self.forwarded;
         if message.get_msg_type() != MessageType::MsgPropose
-            || self.driver.takes_proposals()
+            || self.driver.takes_proposals() && !self.driver.holds_back(&message)
             || forwarded.bytes + bytes_of(&message) > KEPT_BYTES_MAX
         {
             return Some(message);
@@ -56,9 +61,14 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         if self.forwarded.kept.is_empty() || !self.driver.takes_proposals() {
             return;
         }
-        for (_, message) in std::mem::take(&mut self.forwarded).kept {
+        for (came, message) in std::mem::take(&mut self.forwarded.kept) {
+            if self.driver.holds_back(&message) {
+                self.forwarded.kept.push_back((came, message));
+                continue;
+            }
+            self.forwarded.bytes -= bytes_of(&message);
             // One that is refused would have been when it came.
-            let _ = self.step(message);
+            let _ = self.driver.step(message);
         }
     }
 }

@@ -162,3 +162,155 @@ fn a_followers_proposals_wait_for_the_end_of_a_hand_over_within_bounds() {
     assert_eq!(outlive_a_hand_over(3, 5, 10, ticks + 1), 0);
     assert_eq!(outlive_a_hand_over(3, 5, forwarded::KEPT_BYTES_MAX / 4, 0), 3);
 }
+
+type TestNode = RaftNode<NoArchive, u64, char>;
+
+/// Three nodes whose mail is delivered at once. The first leads.
+struct Trio {
+    nodes: Vec<TestNode>,
+    /// What each store has applied; `None` for one that keeps up.
+    stuck_at: [Option<u64>; 3],
+    now: Instant,
+}
+
+impl Trio {
+    fn new() -> Trio {
+        let now = SystemClock.now();
+        let node =
+            |driver| RaftNode::new(driver, Gone { proposer: |_| false, reader: |_| false }, now);
+        let nodes = by_hand::led(3).into_iter().map(node).collect();
+        let mut trio = Trio { nodes, stuck_at: [None; 3], now };
+        trio.settle();
+        trio
+    }
+
+    /// Runs until no message is left. Checks that no message has an unpublished commit index.
+    fn settle(&mut self) {
+        loop {
+            let mut mail = Vec::new();
+            for (node, stuck_at) in self.nodes.iter_mut().zip(self.stuck_at) {
+                let (mut disk, mut published) = (Disk::default(), node.standing());
+                let mut applied = stuck_at.unwrap_or(0);
+                while let Some(deeds) = node.turn(self.now, applied, &mut disk).unwrap() {
+                    assert!(disk.mail.iter().all(|message| message.commit <= published.committed));
+                    published = node.standing();
+                    for deed in deeds {
+                        if let (Deed::Tell(StoreWork::Apply(apply)), None) = (deed, stuck_at) {
+                            applied = apply.entries.last().unwrap().index;
+                        }
+                    }
+                }
+                mail.append(&mut disk.mail);
+            }
+            if mail.is_empty() {
+                return;
+            }
+            for message in mail {
+                let _ = self.nodes[message.to as usize - 1].step(message);
+            }
+        }
+    }
+
+    fn tick(&mut self) {
+        for node in &mut self.nodes {
+            node.tick(self.now, &mut Disk::default()).unwrap();
+        }
+        self.settle();
+    }
+
+    fn write(&mut self, at: usize, bytes: usize) {
+        self.nodes[at].driver.propose(vec![vec![7; bytes].into()]).unwrap();
+        self.settle();
+    }
+
+    fn last_index(&self, of: usize) -> u64 {
+        self.nodes[of].driver.last_entry().0
+    }
+}
+
+#[test]
+fn commit_index_is_published_before_it_is_sent() {
+    let mut trio = Trio::new();
+    trio.write(0, 1);
+    assert_eq!(trio.nodes[1].standing().committed, trio.last_index(0));
+}
+
+#[test]
+fn standby_leader_transfers_then_acknowledges_nothing_and_catches_up_later() {
+    let mut trio = Trio::new();
+    for _ in 0..30 {
+        trio.nodes[0].stand_by(&[MemberId(3)]);
+        trio.tick();
+    }
+    assert!(trio.nodes[2].standing().is_leader);
+    assert_eq!(trio.nodes[0].standing().leader, MemberId(0));
+    let (term, before) = (trio.nodes[2].standing().term, trio.last_index(0));
+    trio.write(2, 1);
+    assert_eq!((trio.last_index(0), trio.nodes[2].standing().committed), (before, before + 1));
+    trio.nodes[0].resume();
+    (0..3).for_each(|_| trio.tick());
+    assert_eq!((trio.last_index(0), trio.nodes[0].standing().term), (before + 1, term));
+}
+
+#[test]
+fn follower_stops_taking_appends_while_its_store_is_far_behind() {
+    const ENTRIES: u64 = 12;
+    let mut trio = Trio::new();
+    let start = trio.last_index(1);
+    trio.stuck_at[1] = Some(start);
+    trio.nodes[1].backlog = ApplyBacklog::new(80_000);
+    (0..ENTRIES).for_each(|_| trio.write(0, 10_000));
+    assert!((start + 8..start + 10).contains(&trio.last_index(1)), "{}", trio.last_index(1));
+    trio.nodes[1].applied(start + 8);
+    trio.stuck_at[1] = None;
+    (0..10).for_each(|_| trio.tick());
+    assert_eq!(trio.last_index(1), start + ENTRIES);
+}
+
+fn heartbeat_beyond_the_log(to: &TestNode) -> Message {
+    let (msg_type, term) = (MessageType::MsgHeartbeat as i32, to.standing().term);
+    Message { msg_type, term, from: 1, to: 2, commit: 99, ..Message::default() }
+}
+
+#[test]
+fn lost_log_withholds_votes_and_ends_the_member() {
+    let (mut trio, mut disk) = (Trio::new(), Disk::default());
+    let node = &mut trio.nodes[1];
+    let ended = (1..100).find_map(|tick| {
+        assert_eq!(node.step(heartbeat_beyond_the_log(node)), Err(Refused::CommitBeyondLog));
+        let msg_type = MessageType::MsgRequestVote as i32;
+        let context = Bytes::from_static(b"CampaignTransfer");
+        let vote = Message { msg_type, context, from: 3, to: 2, term: 9, ..Message::default() };
+        node.step(Message { index: 9, log_term: 8, ..vote }).unwrap();
+        while node.turn(trio.now, 0, &mut disk).unwrap().is_some() {}
+        node.tick(trio.now, &mut disk).err().map(|error| (tick, error))
+    });
+    let (ticks, error) = ended.unwrap();
+    assert_eq!(ticks, lost_log::EXIT_TIMEOUTS * node.driver.election_ticks());
+    assert!(error.contains("etcdctl member remove 2"), "{error}");
+    assert_eq!(disk.mail, []);
+}
+
+#[test]
+fn one_stray_heartbeat_does_not_end_the_member() {
+    let mut trio = Trio::new();
+    let stray = heartbeat_beyond_the_log(&trio.nodes[1]);
+    assert!(trio.nodes[1].step(stray).is_err());
+    (0..100).for_each(|_| trio.tick());
+    assert!(trio.nodes[1].lost_log.is_none());
+}
+
+#[test]
+fn held_back_membership_change_expires() {
+    use crate::cluster::members::remove_change;
+    let mut trio = Trio::new();
+    // Raft never takes the first change, so the second stays held back.
+    for id in [8, 9] {
+        trio.nodes[1].driver.propose_change(&remove_change(MemberId(id))).unwrap();
+        trio.settle();
+    }
+    assert!(trio.nodes[0].forwarded.bytes() > 0);
+    let ticks = forwarded::KEPT_TIMEOUTS_MAX * trio.nodes[0].driver.election_ticks();
+    (0..=ticks).for_each(|_| trio.tick());
+    assert_eq!(trio.nodes[0].forwarded.bytes(), 0);
+}

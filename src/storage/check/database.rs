@@ -46,7 +46,6 @@ pub(super) fn check<'a>(
     path: &Path,
     file: &'a File,
     log: &Inspected,
-    snapshot: u64,
 ) -> Result<Option<Database<'a>>> {
     let found = match read(check, file) {
         Ok(found) => found,
@@ -63,25 +62,11 @@ pub(super) fn check<'a>(
     let (db, totals, meta, revision) = found;
     let number = |name: &str| meta.get(name).copied().unwrap_or(0);
     let (index, term) = (number("consistent_index"), number("term"));
-    let (last, commit) = (log.bounds.1, log.hard_state.commit);
-    let wrong = if index > last {
-        Some(format!("has applied entry {index}, but the log ends at {last}: it was cut"))
-    } else if index > 0 && term > 0 && log.term(index).is_some_and(|found| found != term) {
-        Some(format!("has applied entry {index} in term {term}, the log's is another"))
-    } else if index < snapshot && !path.with_file_name(snap_db(snapshot)).exists() {
-        Some(format!("has applied entry {index}, but the log begins after snapshot {snapshot}"))
-    } else if index + 1 < log.bounds.0 && index >= snapshot {
-        Some(format!("has applied entry {index}, but the log begins at {}", log.bounds.0))
-    } else {
-        None
-    };
-    if let Some(text) = wrong {
+    let commit = log.hard_state.commit;
+    if index <= commit && term > 0 && log.term(index).is_some_and(|found| found != term) {
+        let text = format!("has applied entry {index} in term {term}, the log's is another");
         check.find(Verdict::Damaged, path, text);
         return Ok(None);
-    }
-    if index < snapshot {
-        let text = format!("is before snapshot {snapshot}, whose database lies beside it");
-        check.find(Verdict::Repairable, path, text);
     }
     let ahead = if index > commit { ", ahead of the log's commit index" } else { "" };
     let text = format!(
@@ -101,11 +86,6 @@ pub(super) fn check<'a>(
 fn compacted(meta: &BTreeMap<String, u64>) -> i64 {
     let number = |name: &str| meta.get(name).copied().unwrap_or(0);
     number("scheduledCompactRev").max(number("finishedCompactRev")) as i64
-}
-
-/// The file that came with a snapshot from a leader.
-fn snap_db(index: u64) -> String {
-    format!("{index:016x}.snap.db")
 }
 
 /// Why a file is not to be used.

@@ -11,11 +11,13 @@ mod rows;
 #[cfg(test)]
 mod tests;
 
-use super::aside::Outvoted;
-use super::datadir::newest_engine;
+use super::datadir::{LOCK_FILE, newest_engine};
 use super::engine::{Engine, EngineError};
+use super::markers::Outvoted;
 use super::snap::{self, Snap};
+use super::startup::{self, StartError, StoreFiles};
 use super::wal::{Inspected, WalError, inspect};
+use super::{import, ownership, pairing};
 use crate::cluster::state::Cluster;
 use crate::mvcc::backend::Backend as _;
 use crate::pb::raftpb::ConfState;
@@ -98,23 +100,32 @@ impl Check<'_> {
 pub fn check(root: &Path, wal: Option<&Path>, report: &mut dyn Report) -> Result<Verdict> {
     let mut check = Check { report, verdict: Verdict::Sound };
     let member = root.join("member");
-    let _lock = lock(&member.join("rusd.lock"))?;
+    // One that another user has left does not stop a start; the other locks are taken below.
+    let lock_file = member.join(LOCK_FILE);
+    let _lock = ownership::is_accessible(&lock_file).then(|| lock(&lock_file)).transpose()?;
     let database_path = member.join("snap/db");
     let database_file = lock(&database_path)?;
     let wal = wal.map_or_else(|| member.join("wal"), Path::to_owned);
     let Some(log) = check_log(&mut check, &wal)? else { return Ok(check.verdict) };
-    let snapshot = check_snapshots(&mut check, &member.join("snap"), &log)?;
-    let database = match &database_file {
-        Some(file) => database::check(&mut check, &database_path, file, &log, snapshot)?,
-        None => {
-            if log.bounds.0 > 1 {
-                let text = "is missing, and the log begins behind what it held";
-                check.find(Verdict::Damaged, &database_path, text);
-            }
-            None
-        }
+    let (snap_dir, engine_dir) = (member.join("snap"), newest_engine(&member));
+    let database_file = database_file.filter(|file| !import::is_blank(file));
+    let files = StoreFiles {
+        snap_dir: &snap_dir,
+        database: database_file.as_ref(),
+        engine_dir: &engine_dir,
+        // Only 3.6 and later write a storage version.
+        needs_snap_file: !database_file
+            .as_ref()
+            .is_some_and(|file| matches!(import::storage_version(file), Ok(Some(_)))),
+        is_given_up: false,
     };
-    check_engine(&mut check, &newest_engine(&member), &log, database.as_ref())?;
+    check_start(&mut check, &member, &wal, &log, files)?;
+    check_snapshots(&mut check, &snap_dir, &log)?;
+    let database = match &database_file {
+        Some(file) => database::check(&mut check, &database_path, file, &log)?,
+        None => None,
+    };
+    check_engine(&mut check, &engine_dir, &log, database.as_ref())?;
     let outvoted = Outvoted::of(member);
     if let Some(reason) = outvoted.read() {
         check.find(Verdict::Damaged, &outvoted.path(), format!("the store is wrong: {reason}"));
@@ -161,36 +172,64 @@ fn check_log(check: &mut Check<'_>, dir: &Path) -> Result<Option<Inspected>> {
         let text = format!("has bytes behind its end at offset {offset}");
         check.find(Verdict::Repairable, file, text);
     }
-    if let Some(broken) = &log.broken {
-        check.find(Verdict::Damaged, file, broken.to_string());
-    } else if commit > last {
-        let text = format!(
-            "ends at offset {offset} with entry {last}, but its commit index is {commit}: it was \
-             cut or damaged"
-        );
-        check.find(Verdict::Damaged, file, text);
-    } else {
-        let (segments, metadata) = (log.segments, log.metadata);
-        let text = format!(
-            "{segments} segments, entries {first} to {last}, commit index {commit}, member {:x} of \
-             cluster {:x}",
-            metadata.node_id, metadata.cluster_id
-        );
-        check.find(Verdict::Sound, dir, text);
-    }
+    let (segments, metadata) = (log.segments, log.metadata);
+    let text = format!(
+        "{segments} segments, entries {first} to {last}, commit index {commit}, member {:x} of \
+         cluster {:x}",
+        metadata.node_id, metadata.cluster_id
+    );
+    check.find(Verdict::Sound, dir, text);
     Ok(Some(log))
 }
 
-/// Checks etcd's snapshot files; the index of the newest that counts, 0 if there is none.
-fn check_snapshots(check: &mut Check<'_>, dir: &Path, log: &Inspected) -> Result<u64> {
+/// Reports what a start would decide.
+fn check_start(
+    check: &mut Check<'_>,
+    member: &Path,
+    wal_dir: &Path,
+    wal: &Inspected,
+    files: StoreFiles<'_>,
+) -> Result<()> {
+    let log = wal.summary().map_err(|error| other(wal_dir, error))?;
+    let path = files.snap_dir.join("db");
+    let pair = |file| pairing::check((wal_dir, &log), (&path, file), &member.join("wal"));
+    let paired = files.database.map_or(Ok(()), pair).map_err(StartError::Other);
+    let plan = match paired.and_then(|()| startup::plan(wal, &log, files)) {
+        Ok(plan) => plan,
+        Err(error) => {
+            let place =
+                if matches!(error, StartError::TruncatedLog(_)) { &wal.end.0 } else { member };
+            check.find(Verdict::Damaged, place, format!("a start is refused: {error}"));
+            return Ok(());
+        }
+    };
+    if let Some(reason) = plan.ignored_note {
+        check.find(Verdict::Repairable, &wal.end.0, format!("{reason}, so a start ignores it"));
+    }
+    if plan.received.is_some() {
+        let text =
+            format!("is before snapshot {}, whose database lies beside it", plan.beginning.index);
+        check.find(Verdict::Repairable, &path, text);
+    }
+    if plan.is_database_ahead {
+        let index = plan.database.0;
+        let text =
+            format!("has applied entry {index}, which the log lacks; a start goes on from it");
+        check.find(Verdict::Repairable, &path, text);
+    }
+    Ok(())
+}
+
+/// Checks each of etcd's snapshot files.
+fn check_snapshots(check: &mut Check<'_>, dir: &Path, log: &Inspected) -> Result<()> {
     let (first, commit) = (log.bounds.0, log.hard_state.commit);
     let recorded: Vec<(u64, u64)> =
         log.snapshots.iter().copied().filter(|(index, _)| *index <= commit).collect();
     let (mut newest, mut damaged) = (0, Vec::new());
     let newest_recorded = recorded.iter().map(|(index, _)| *index).max().unwrap_or(0);
     for path in snap_files(dir)? {
-        let bytes = std::fs::read(&path).map_err(io(&path))?;
-        let snap = match snap::parse(bytes.into()) {
+        let bytes = std::fs::read(&path).map_err(|error| error.to_string());
+        let snap = match bytes.and_then(|bytes| snap::parse(bytes.into())) {
             Ok(snap) => snap,
             Err(reason) => {
                 damaged.push((path, reason));
@@ -222,18 +261,12 @@ fn check_snapshots(check: &mut Check<'_>, dir: &Path, log: &Inspected) -> Result
             check.find(Verdict::Sound, &path, text);
         }
     }
-    // A damaged one is passed over, as etcd does, if another one will do.
-    let needed = first > 1 && newest + 1 < first;
+    // A start passes over a damaged one, as etcd does. It is refused if it needs it.
     for (path, reason) in damaged {
-        let verdict = if needed { Verdict::Damaged } else { Verdict::Repairable };
+        let verdict = if newest + 1 < first { Verdict::Damaged } else { Verdict::Repairable };
         check.find(verdict, &path, reason);
     }
-    if needed {
-        let text =
-            format!("no readable snapshot reaches entry {}, before the log begins", first - 1);
-        check.find(Verdict::Damaged, dir, text);
-    }
-    Ok(newest)
+    Ok(())
 }
 
 /// How many members a snapshot's tree has; raft's configuration beside it must name the same.
@@ -278,6 +311,14 @@ fn check_engine(
         check.find(Verdict::Sound, dir, "none: the next start makes it");
         return Ok(());
     }
+    if !ownership::is_accessible(dir) {
+        check.find(
+            Verdict::Repairable,
+            dir,
+            "has another user's files; the next start makes it again",
+        );
+        return Ok(());
+    }
     let engine = match Engine::inspect(dir, log.metadata) {
         Ok(Ok(engine)) => engine,
         Ok(Err(reason)) => {
@@ -290,15 +331,13 @@ fn check_engine(
         Err(error) => return Err(other(dir, error)),
     };
     let (index, term) = engine.position();
-    if index > log.bounds.1 {
-        let text =
-            format!("has applied entry {index}, but the log ends at {}: it was cut", log.bounds.1);
-        check.find(Verdict::Damaged, dir, text);
-        return Ok(());
-    }
-    if index > 0 && log.term(index).is_some_and(|found| found != term) {
-        let text = format!("has applied entry {index} in term {term}, the log's is another");
-        check.find(Verdict::Damaged, dir, text);
+    let is_ahead = index > database.map_or(0, |database| database.index);
+    if is_ahead && index >= log.bounds.0 && log.term(index) != Some(term) {
+        let text = format!(
+            "has applied entry {index} in term {term}, which the log does not have; the next start \
+             makes it again"
+        );
+        check.find(Verdict::Repairable, dir, text);
         return Ok(());
     }
     let revision = engine.revision();
@@ -310,11 +349,6 @@ fn check_engine(
             let text = "had its older revisions in the database file, which is gone; the next \
                         start makes it again from the log";
             check.find(Verdict::Repairable, dir, text);
-            Ok(())
-        }
-        None if log.bounds.0 > index + 1 => {
-            let text = format!("is at entry {index}, before the log begins");
-            check.find(Verdict::Damaged, dir, text);
             Ok(())
         }
         None => Ok(()),

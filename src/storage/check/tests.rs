@@ -218,7 +218,7 @@ fn damage_is_told_with_file_and_reason() {
             "no log",
         ),
         (garbage("member/snap/db", 4096 * 3), Damaged, "snap/db", "bbolt: page 3"),
-        (database(LAST + 1, 2), Damaged, "snap/db", "but the log ends at 12"),
+        (database(LAST + 1, 2), Damaged, "member", "does not list member 7"),
         (database(DATABASE, 1), Damaged, "snap/db", "entry 5 in term 1, the log's is another"),
         (
             Box::new(|dir| write_database(&dir.at("member/snap/db"), DATABASE, 2)),

@@ -3,30 +3,14 @@
 //! unless somebody else may have it, such as a backup that is under way.
 
 use super::Pace;
+use super::visits::Visits;
 use crate::storage::bbolt::Pins;
-use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
-use rustix::io::ioctl_fionread;
 use std::fs::File;
-use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 
 /// Bytes that are freed at a time.
 const STEP_BYTES: u64 = 1024 * 1024;
-
-/// Notices when a file is opened.
-#[derive(Debug)]
-pub(super) struct Visits(OwnedFd);
-
-impl Visits {
-    /// From now on; none where the system does not tell.
-    pub(super) fn of(file: &File) -> Option<Visits> {
-        let events = inotify::init(CreateFlags::CLOEXEC).ok()?;
-        let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-        inotify::add_watch(&events, path, WatchFlags::OPEN | WatchFlags::ONESHOT).ok()?;
-        Some(Visits(events))
-    }
-}
 
 #[derive(Debug)]
 pub(super) struct Retired {
@@ -39,7 +23,7 @@ impl Retired {
     /// Of a file that has lost its name for good; none if it may be anybody else's.
     pub(super) fn of(file: Arc<File>, readers: Pins, visits: Option<Visits>) -> Option<Retired> {
         let found = file.metadata().ok()?;
-        let is_ours = found.nlink() == 0 && ioctl_fionread(visits?.0) == Ok(0);
+        let is_ours = found.nlink() == 0 && !visits?.was_opened();
         is_ours.then(|| Retired { file, bytes: found.len(), readers })
     }
 

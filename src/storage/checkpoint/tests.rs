@@ -2,6 +2,8 @@ use super::*;
 use crate::mvcc::backend::{Backend as _, Batch, Bucket};
 use crate::storage::bbolt::{Direction, Item, testing};
 use crate::storage::wal::Metadata;
+use std::fs::OpenOptions;
+use std::os::unix::fs::FileExt as _;
 use tempfile::TempDir;
 
 struct World {

@@ -20,6 +20,7 @@ mod write;
 
 pub use last_level::LastLevel;
 pub use open::{EngineError, OpenKind, Opened};
+pub use origin::read_origin;
 pub use view::{Rows, View};
 
 use crate::base::files;
@@ -581,6 +582,10 @@ impl Backend for Engine {
 
     fn parts(&self) -> Vec<Part> {
         self.read_parts()
+    }
+
+    fn drop_parts(&self) {
+        self.remove_parts();
     }
 
     fn failure(&self) -> Option<BackendError> {

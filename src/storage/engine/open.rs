@@ -85,7 +85,11 @@ fn io(path: &Path) -> impl FnOnce(std::io::Error) -> EngineError + '_ {
 /// Leaves the marker, durably.
 pub(super) fn write_marker(dir: &Path, reason: &str) -> Result<(), EngineError> {
     let path = dir.join(DAMAGED_MARKER);
-    std::fs::write(&path, reason).map_err(io(&path))?;
+    match std::fs::write(&path, reason) {
+        // An empty marker counts too, and needs no block on a full disk.
+        Err(error) if error.kind() == ErrorKind::StorageFull && path.exists() => {}
+        written => written.map_err(io(&path))?,
+    }
     for path in [path.as_path(), dir] {
         std::fs::File::open(path).and_then(|file| file.sync_all()).map_err(io(path))?;
     }
@@ -121,6 +125,10 @@ pub(super) fn open(
         match open_existing(dir, identity) {
             Ok(found) => {
                 let engine = Engine::start(dir, found, on_fatal)?;
+                if super::origin::may_be_copied(dir) {
+                    // The copy may have gone over another engine, and left that one's saved index.
+                    engine.remove_parts();
+                }
                 return Ok(Opened { engine, kind: OpenKind::Existing });
             }
             Err(Refused::Error(error)) => return Err(error),

@@ -4,6 +4,7 @@
 
 use super::Engine;
 use crate::mvcc::backend::{Backend, BackendError, Batch};
+use crate::storage::file_times::FileTimes;
 use bytes::Bytes;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -49,6 +50,18 @@ impl File {
     fn sync(&self) -> io::Result<()> {
         self.file.as_ref().map_or(Ok(()), std::fs::File::sync_all)
     }
+}
+
+/// What the engine in `dir` remembers of the database file, without opening the engine: see
+/// [`Engine::origin`] and [`Engine::origin_writing`].
+pub fn read_origin(dir: &Path) -> (Option<Bytes>, Option<Bytes>) {
+    let bytes = std::fs::read(dir.join(NAME)).ok().and_then(|bytes| bytes.try_into().ok());
+    bytes.and_then(|bytes| decode(&bytes)).unwrap_or_default()
+}
+
+/// Whether the engine in `dir` may have been copied there with its times, as by `cp -a`.
+pub(super) fn may_be_copied(dir: &Path) -> bool {
+    std::fs::metadata(dir.join(NAME)).is_ok_and(|found| !FileTimes::of(&found).was_last_written())
 }
 
 fn encode(whole: Option<&[u8]>, writing: Option<&[u8]>) -> [u8; BYTES] {

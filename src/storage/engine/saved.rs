@@ -68,6 +68,14 @@ impl Engine {
         Ok(bytes)
     }
 
+    pub(super) fn remove_parts(&self) {
+        for (_, path) in self.part_files().unwrap_or_default() {
+            if let Err(error) = fs::remove_file(&path) {
+                tracing::warn!(file = %path.display(), %error, "failed to remove a saved key index");
+            }
+        }
+    }
+
     pub(super) fn read_parts(&self) -> Vec<Part> {
         let files = self.part_files().unwrap_or_default();
         let part = |(_, path): (u64, PathBuf)| match open(&path) {

@@ -23,6 +23,8 @@ use std::time::Duration;
 const IDLE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often it looks whether a full disk has room again.
 const SPACE_LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// Writes of one memtable that may meet a full disk although there was room before each.
+const FULL_DISK_ATTEMPTS_MAX: usize = 10;
 /// Tables of one keyspace that overlap. fjall's list of tables holds 255; with more the engine
 /// would not open again.
 pub(super) const OVERLAPPING_TABLES_MAX: usize = 32;
@@ -69,14 +71,8 @@ impl Sealed {
 impl Inner {
     pub(super) fn write_loop(&self) {
         while let Some(sealed) = self.seal() {
-            if !self.wait_for_space(sealed.rows.bytes() as u64) {
-                return;
-            }
-            let begin = SystemClock.now();
-            if self.guarded("commit", || self.write(&sealed)).is_err() {
-                return;
-            }
-            let took = begin.elapsed().as_secs_f64();
+            let Some(took) = self.write_when_there_is_space(&sealed) else { return };
+            let took = took.as_secs_f64();
             metrics().backend_commit.observe(took);
             metrics().backend_commit_write.observe(took);
             self.show_tables(true);
@@ -88,6 +84,26 @@ impl Inner {
             desk.written = sealed.number;
             self.done.notify_all();
         }
+    }
+
+    /// Writes the rows, and again if the disk fills up in the middle. Returns how long the last
+    /// attempt took; `None` when the engine stops or has failed.
+    fn write_when_there_is_space(&self, sealed: &Sealed) -> Option<Duration> {
+        for attempt in 1.. {
+            if !self.wait_for_space(sealed.rows.bytes() as u64) {
+                break;
+            }
+            let begin = SystemClock.now();
+            let write = || match self.write(sealed) {
+                Err(error) if is_disk_full(&error) && attempt < FULL_DISK_ATTEMPTS_MAX => Ok(false),
+                written => written.map(|()| true),
+            };
+            if self.guarded("commit", write).ok()? {
+                return Some(begin.elapsed());
+            }
+            std::thread::sleep(SPACE_LOOK_INTERVAL);
+        }
+        None
     }
 
     /// A write that fails would end the engine, so rows stay in memory while the disk is full.
@@ -208,7 +224,13 @@ impl Inner {
         if tree.table_count() <= 1 {
             return Ok(());
         }
-        self.guarded("drop", || tree.drop_range(&first[..]..&behind[..]))?;
+        let drop = || match tree.drop_range(&first[..]..&behind[..]).map_err(std::io::Error::other)
+        {
+            // No room for the new list of tables. They do no harm, and go with the next checkpoint.
+            Err(error) if is_disk_full(&error) => Ok(()),
+            dropped => dropped,
+        };
+        self.guarded("drop", drop)?;
         self.show_tables(false);
         self.forget_tables()
     }
@@ -221,6 +243,14 @@ impl Inner {
         let forget = || tree.get_version_history_lock().maintenance(path, self.seen.oldest());
         self.guarded("forget", forget)
     }
+}
+
+/// Whether ENOSPC is among the causes of an error.
+fn is_disk_full(error: &std::io::Error) -> bool {
+    let first: &dyn std::error::Error = error.get_ref().map_or(error, |inner| inner);
+    std::iter::successors(Some(first), |cause| cause.source())
+        .filter_map(|cause| cause.downcast_ref::<std::io::Error>())
+        .any(|cause| cause.kind() == std::io::ErrorKind::StorageFull)
 }
 
 /// Adds rows as tables of their own, newer than all others. They are on the disk afterwards, all or

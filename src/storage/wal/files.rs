@@ -2,13 +2,14 @@
 
 use super::reader::Segment;
 use super::{NEXT_SEGMENT, SEGMENT_BYTES, WalError, io};
+use crate::storage::{ownership, space};
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use rustix::fs::FallocateFlags;
 use std::ffi::OsStr;
 use std::fs::{File, OpenOptions};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt as _, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,6 +79,13 @@ pub(super) fn preallocate(file: &File, path: &Path, size: u64) -> Result<(), Wal
     }
 }
 
+/// Whether the file has disk blocks for `size` bytes.
+pub(super) fn is_allocated(file: &File, size: u64) -> bool {
+    /// The unit of `st_blocks`.
+    const BLOCK_BYTES: u64 = 512;
+    file.metadata().is_ok_and(|found| found.len().min(found.blocks() * BLOCK_BYTES) >= size)
+}
+
 pub(super) fn create_segment(path: &Path, size: u64) -> Result<File, WalError> {
     // Removed first, not truncated: opening and closing could drop someone's lock, and what a
     // crash left in a temporary file must not come back behind the tail.
@@ -93,7 +101,9 @@ pub(super) fn create_segment(path: &Path, size: u64) -> Result<File, WalError> {
         .open(path)
         .map_err(io(path))?;
     lock(&file, path)?;
-    preallocate(&file, path, size)?;
+    ownership::inherit(&file, path);
+    // ext4 keeps the part that it could allocate.
+    preallocate(&file, path, size).inspect_err(|_| drop(std::fs::remove_file(path)))?;
     Ok(file)
 }
 
@@ -160,6 +170,13 @@ pub(super) fn keep_broken(segment: &Segment) -> Result<(), WalError> {
     let mut path = segment.path.as_os_str().to_owned();
     path.push(".broken");
     let path = PathBuf::from(path);
+    let size = segment.file.metadata().map_err(|e| segment.io(e))?.len();
+    if !path.parent().is_none_or(|dir| space::has_room(dir, size, space::TEMPORARY_FILE_MARGINS)) {
+        tracing::warn!(path = %path.display(), "no space for a copy of the torn segment");
+        return Ok(());
+    }
+    // One that another user has left could not be overwritten.
+    let _ = std::fs::remove_file(&path);
     let copy = OpenOptions::new()
         .write(true)
         .create(true)

@@ -1,11 +1,12 @@
 //! The log as it stands: read through and checked as at opening, and nothing repaired.
 
 use super::files::open_segments;
-use super::promise::Broken;
+use super::promise::{Broken, Shortfall};
 use super::reader::{Segment, Sparse, WalReader};
 use super::scan::{Scan, SegmentEnd};
 use super::{Metadata, WalError};
 use crate::pb::raftpb::HardState;
+use crate::raft::log::LogSummary;
 use parking_lot::RwLock;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -30,20 +31,40 @@ pub struct Inspected {
     pub end: (PathBuf, u64),
     /// Whether a write that never finished stands there, which opening the log cuts off.
     pub torn: bool,
-    /// Whether there are other bytes than zeros further on.
+    /// Whether there are other bytes than zeros further on. [`read`] does not look.
     pub dirty: bool,
     /// What it lacks of what was synced, for which it does not open.
     pub broken: Option<Broken>,
+    /// What it lacks according to a note that was copied or overwritten, and so does not count.
+    pub ignored_note: Option<Broken>,
     /// How many segments there are; their descriptors hold the locks.
     pub segments: usize,
-    reader: WalReader,
-    _locks: Vec<Arc<Segment>>,
+    pub(super) dir: PathBuf,
+    /// Checksum of the last record.
+    pub(super) crc: u32,
+    pub(super) reader: WalReader,
+    /// Never empty.
+    pub(super) files: Vec<Arc<Segment>>,
 }
 
 impl Inspected {
     /// Reads its entries.
     pub fn reader(&self) -> &WalReader {
         &self.reader
+    }
+
+    /// What a start needs to know of it. Reads the entries after the commit index.
+    pub fn summary(&self) -> Result<LogSummary, WalError> {
+        let (first_index, last_index) = self.bounds;
+        let tail_from = first_index.max(self.hard_state.commit.saturating_add(1));
+        Ok(LogSummary {
+            hard_state: self.hard_state,
+            first_index,
+            last_index,
+            term_runs: self.term_runs.clone(),
+            tail: self.reader.entries(tail_from, last_index + 1, u64::MAX)?,
+            snapshots: self.snapshots.clone(),
+        })
     }
 
     /// The term of an entry that the log has.
@@ -56,6 +77,14 @@ impl Inspected {
 
 /// Takes the locks and reads the log through. `progress` gets bytes done and bytes in all.
 pub fn inspect(dir: &Path, progress: &mut dyn FnMut(u64, u64)) -> Result<Inspected, WalError> {
+    let log = read(dir, progress)?;
+    let tail = log.files.last().filter(|_| !log.torn);
+    let dirty = tail.map_or(Ok(false), |tail| is_dirty(tail, log.end.1))?;
+    Ok(Inspected { dirty, ..log })
+}
+
+/// [`inspect`] without reading the preallocated rest of the last segment.
+pub fn read(dir: &Path, progress: &mut dyn FnMut(u64, u64)) -> Result<Inspected, WalError> {
     let segments = open_segments(dir)?;
     let Some(tail) = segments.last() else { return Err(WalError::Missing(dir.to_owned())) };
     let mut sizes = Vec::new();
@@ -73,23 +102,31 @@ pub fn inspect(dir: &Path, progress: &mut dyn FnMut(u64, u64)) -> Result<Inspect
     let Some(metadata) = scan.metadata else {
         return Err(tail.corrupt(end.offset, "no metadata record in the log"));
     };
+    let (broken, ignored_note) = match scan.shortfall(dir, tail, end.offset) {
+        Some(Shortfall::Broken(broken)) => (Some(broken), None),
+        Some(Shortfall::Copied(ignored)) => (None, Some(ignored)),
+        None => (None, None),
+    };
     Ok(Inspected {
         metadata,
         hard_state: scan.hard_state(),
-        broken: scan.broken_promise(dir, tail, end.offset),
+        broken,
+        ignored_note,
+        dir: dir.to_owned(),
+        crc: scan.crc,
         bounds: (scan.sparse.first, scan.sparse.last),
         term_runs: scan.term_runs,
         snapshots: scan.snapshots,
         end: (tail.path.clone(), end.offset),
         torn: end.torn,
-        dirty: !end.torn && is_dirty(tail, end.offset)?,
+        dirty: false,
         segments: segments.len(),
         reader: WalReader { sparse: Arc::new(RwLock::new(scan.sparse)) },
-        _locks: segments,
+        files: segments,
     })
 }
 
-fn is_dirty(segment: &Segment, mut offset: u64) -> Result<bool, WalError> {
+pub(super) fn is_dirty(segment: &Segment, mut offset: u64) -> Result<bool, WalError> {
     let mut buf = vec![0; READ_BYTES];
     loop {
         let read = segment.file.read_at(&mut buf, offset).map_err(|e| segment.io(e))?;

@@ -20,22 +20,22 @@ use crate::base::failpoint;
 use crate::obs::metrics::metrics;
 use crate::pb::raftpb::{Entry, HardState};
 use crate::raft::log::LogSummary;
+use crate::storage::space;
 use files::{
-    create_segment, is_segment, keep_broken, open_segments, preallocate, remove_prepared,
+    create_segment, is_allocated, is_segment, keep_broken, preallocate, remove_prepared,
     segment_name, sync_dir,
 };
 use parking_lot::{Mutex, RwLock};
 use promise::{Broken, Promise, Reach};
 use reader::{Segment, Sparse};
 use record::{CRC, ENTRY, METADATA, SNAPSHOT, STATE};
-use scan::{Scan, SegmentEnd};
 use std::fs::{DirBuilder, File};
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zeros::Zeros;
 
-pub use inspect::{Inspected, inspect};
+pub use inspect::{Inspected, inspect, read};
 pub use reader::WalReader;
 pub use release::{Released, Trimmer};
 pub use spare::Spare;
@@ -238,72 +238,67 @@ impl Wal {
     }
 
     fn open_sized(dir: &Path, segment_bytes: u64) -> Result<(Wal, Replay), WalError> {
-        let segments = open_segments(dir)?;
-        let Some(tail) = segments.last().cloned() else {
-            return Err(WalError::Missing(dir.to_owned()));
-        };
-        let mut scan = Scan { sparse: Sparse::new(), ..Scan::default() };
-        let mut end = SegmentEnd::default();
-        for segment in &segments {
-            end = scan.segment(segment, segment.seq == tail.seq)?;
-        }
-        let Some(metadata) = scan.metadata else {
-            return Err(tail.corrupt(end.offset, "no metadata record in the log"));
-        };
+        let found = read(dir, &mut |_, _| {})?;
         // Before anything is repaired: what looks like a torn write may have been synced.
-        if let Some(broken) = scan.broken_promise(dir, &tail, end.offset) {
+        if let Some(broken) = found.broken {
             return Err(WalError::Short(Box::new(broken)));
         }
-        remove_prepared(dir)?;
-        if end.torn {
+        let (metadata, repaired_at) = (found.metadata, found.torn.then_some(found.end.1));
+        let replay = Replay { metadata, log: found.summary()?, repaired_at };
+        Ok((Self::resume_sized(found, segment_bytes)?, replay))
+    }
+
+    /// Opens a log for appending that has been read, whatever its note says, and cuts a torn write
+    /// off. This is the first change to its files.
+    pub fn resume(found: Inspected) -> Result<Wal, WalError> {
+        Self::resume_sized(found, SEGMENT_BYTES)
+    }
+
+    fn resume_sized(found: Inspected, segment_bytes: u64) -> Result<Wal, WalError> {
+        let Inspected { dir, metadata, hard_state, end: (_, offset), torn, files, .. } = found;
+        let Some(tail) = files.last().cloned() else { return Err(WalError::Missing(dir)) };
+        // On a full disk, space that is given back may not be had again.
+        let keeps_space = !torn
+            && !space::has_room(&dir, segment_bytes, 0)
+            && is_allocated(&tail.file, segment_bytes)
+            && !inspect::is_dirty(&tail, offset)?;
+        remove_prepared(&dir)?;
+        if torn {
             tracing::warn!(
                 path = %tail.path.display(),
-                offset = end.offset,
+                offset,
                 "repairing a torn write at the end of the write-ahead log"
             );
             keep_broken(&tail)?;
         }
-        // Behind the tail there may be parts of writes that never finished. They were never
-        // acknowledged; left there, they would follow a later, shorter write.
-        tail.file.set_len(end.offset).map_err(|e| tail.io(e))?;
-        preallocate(&tail.file, &tail.path, segment_bytes.max(end.offset))?;
+        if !keeps_space {
+            // Behind the tail there may be parts of writes that never finished. They were never
+            // acknowledged; left there, they would follow a later, shorter write.
+            tail.file.set_len(offset).map_err(|e| tail.io(e))?;
+            preallocate(&tail.file, &tail.path, segment_bytes.max(offset))?;
+        }
         tail.file.sync_all().map_err(|e| tail.io(e))?;
-
-        let (first_index, last_index) = (scan.sparse.first, scan.sparse.last);
-        let state = scan.hard_state();
-        let wal = Wal {
-            dir: dir.to_owned(),
-            dir_file: sync_dir(dir)?,
+        Ok(Wal {
+            dir_file: sync_dir(&dir)?,
             metadata,
-            state,
-            segments: Arc::new(Mutex::new(segments)),
-            zeros: Zeros::new(&tail.file, end.offset, segment_bytes),
+            state: hard_state,
+            segments: Arc::new(Mutex::new(files)),
+            zeros: Zeros::new(&tail.file, offset, segment_bytes),
             tail,
-            offset: end.offset,
-            crc: scan.crc,
+            offset,
+            crc: found.crc,
             written: 0,
-            commit_durable: state.commit,
+            commit_durable: hard_state.commit,
             segment_bytes,
-            spare: Arc::new(Spare::new(dir, segment_bytes)),
+            spare: Arc::new(Spare::new(&dir, segment_bytes)),
             no_fsync: false,
             promise: None,
-            sparse: Arc::new(RwLock::new(scan.sparse)),
+            sparse: found.reader.sparse,
             buf: Vec::new(),
             scratch: Vec::new(),
             poisoned: None,
-        };
-        let tail_from = first_index.max(state.commit.saturating_add(1));
-        let tail = wal.reader().entries(tail_from, last_index + 1, u64::MAX)?;
-        let log = LogSummary {
-            hard_state: state,
-            first_index,
-            last_index,
-            term_runs: scan.term_runs,
-            tail,
-            snapshots: scan.snapshots,
-        };
-        let repaired_at = end.torn.then_some(end.offset);
-        Ok((wal, Replay { metadata, log, repaired_at }))
+            dir,
+        })
     }
 
     /// Appends entries, then the hard state; with `sync` they are on the disk when this returns.

@@ -1,7 +1,7 @@
 //! The pass over the whole log at its opening: every record is checked, and what a crash may have
 //! left at the very end is told from damage.
 
-use super::promise::{self, Broken, Reach};
+use super::promise::{self, Reach, Shortfall};
 use super::reader::{Frame, Frames, Segment, Sparse};
 use super::record::{self, CRC, ENTRY, METADATA, SNAPSHOT, STATE};
 use super::{Metadata, WalError};
@@ -94,15 +94,14 @@ impl Scan {
     }
 
     /// What the log in `dir` lacks of what was synced, if it ends in `tail` at `offset`.
-    pub(super) fn broken_promise(&self, dir: &Path, tail: &Segment, offset: u64) -> Option<Broken> {
+    pub(super) fn shortfall(&self, dir: &Path, tail: &Segment, offset: u64) -> Option<Shortfall> {
         // The segments that a restore has made may have taken the place of a log with the same ids.
         // Only they have a snapshot before the first election.
         let is_restored =
             self.state.term == 1 && self.snapshots.iter().any(|(index, _)| *index > 0);
         let metadata = self.metadata.filter(|_| !is_restored)?;
         let found = Reach { segment: tail.seq, offset, index: self.sparse.last };
-        let promised = promise::read(dir, metadata).filter(|promised| !found.keeps(promised))?;
-        Some(Broken { metadata, file: tail.path.clone(), found, promised })
+        promise::check(dir, metadata, tail, found)
     }
 
     fn restart_if(&mut self, follows: impl FnOnce(u64, u64) -> bool) {

@@ -558,3 +558,41 @@ fn a_restored_log_is_not_held_to_the_promise_of_the_one_before() {
     std::fs::copy(promise::path(&before), promise::path(&dir)).unwrap();
     assert_eq!(reopen(wal, &dir).1.log.last_index, 1);
 }
+
+/// Longer than the delay that a note allows between its writer's clock and the file system's.
+const NOTE_DELAY: std::time::Duration = std::time::Duration::from_millis(30);
+
+/// Whether a log that ends before its note opens, after `change` was done to the note.
+fn opens_after(is_old_format: bool, change: fn(&Path)) -> bool {
+    let (_tmp, dir, ends) = promised();
+    let note = promise::path(&dir);
+    std::thread::sleep(NOTE_DELAY);
+    if is_old_format {
+        OpenOptions::new().write(true).open(&note).unwrap().set_len(48).unwrap();
+    }
+    cut_at(&dir, &ends[ends.len() - 2]);
+    change(&note);
+    match open_sized(&dir, SMALL) {
+        Ok(_) => true,
+        Err(WalError::Short(_)) => false,
+        Err(error) => panic!("{error}"),
+    }
+}
+
+#[test]
+fn sync_note_counts_unless_it_was_copied_or_overwritten() {
+    let copy = |note: &Path| {
+        std::fs::copy(note, note.with_extension("copy")).unwrap();
+        std::fs::rename(note.with_extension("copy"), note).unwrap();
+    };
+    let overwrite = |note: &Path| std::fs::write(note, std::fs::read(note).unwrap()).unwrap();
+    let chmod = |note: &Path| {
+        std::fs::set_permissions(note, std::fs::metadata(note).unwrap().permissions()).unwrap();
+    };
+    assert!(!opens_after(false, |_| {}));
+    assert!(!opens_after(false, chmod));
+    assert!(opens_after(false, copy));
+    assert!(opens_after(false, overwrite));
+    assert!(!opens_after(true, |_| {}), "a note of an older version stays valid");
+    assert!(opens_after(true, copy));
+}

@@ -4,6 +4,7 @@
 
 mod client;
 pub mod codec;
+pub mod disk_notice;
 mod hashkv;
 mod leader;
 mod outflow;
@@ -26,7 +27,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use http::HeaderMap;
+use http::{HeaderMap, HeaderValue};
 use parking_lot::RwLock;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -128,6 +129,8 @@ pub trait RaftSink: Send + Sync + 'static {
     fn snapshot_status(&self, id: MemberId, delivered: bool);
     /// `peer` says that the local member was removed from the cluster.
     fn removed_by_peer(&self, _peer: MemberId) {}
+    /// A snapshot of at least `bytes` was refused, since it does not fit on the disk.
+    fn snapshot_too_large(&self, _bytes: u64) {}
 }
 
 /// The state as of one moment, for a member that is behind.
@@ -369,6 +372,21 @@ impl Transport {
     fn sender(&self, headers: &HeaderMap) -> Option<MemberId> {
         let id = u64::from_str_radix(wire::text(headers, &wire::X_SERVER_FROM), 16);
         id.ok().map(MemberId).filter(|id| self.knows(*id))
+    }
+
+    /// The headers of a request to one of rusd's own endpoints of member `to`.
+    fn headers_for(&self, to: MemberId) -> HeaderMap {
+        let mut headers = wire::introduction(&self.inner.context.config);
+        headers.extend(HeaderValue::from_str(&to.to_string()).ok().map(|to| (wire::X_RAFT_TO, to)));
+        headers
+    }
+
+    /// The member that such a request says it is from, if it names this cluster and this member.
+    fn calling_member(&self, headers: &HeaderMap) -> Option<MemberId> {
+        let Context { config, sink, .. } = &*self.inner.context;
+        let is_meant = wire::text(headers, &wire::X_CLUSTER_ID) == config.cluster.to_string()
+            && wire::text(headers, &wire::X_RAFT_TO) == config.local.to_string();
+        self.sender(headers).filter(|id| is_meant && sink.is_known(*id))
     }
 
     /// Lets a sender that is no peer be answered, as etcd does for members it does not know yet.

@@ -1,6 +1,7 @@
 //! Snapshots from peers: a message and the database behind it, which goes to a file as it comes.
 //! Raft hears of the message when the file was looked through and is synced.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -12,7 +13,7 @@ use prost::Message as _;
 use tokio::time::timeout;
 
 use super::codec::{self, Decoder};
-use super::{StepError, Transport};
+use super::{StepError, Transport, wire};
 use crate::base::clock::{Clock, SystemClock};
 use crate::base::threads;
 use crate::obs::metrics::metrics;
@@ -42,6 +43,7 @@ pub(super) async fn take(
         }
         refusal
     };
+    let size = wire::text(request.headers(), &wire::X_BYTES).parse().unwrap_or(0);
     let mut incoming = Inflow { body: request.into_body(), transport };
     let (message, rest) = incoming.message().await.map_err(|error| {
         tracing::warn!("remote-snapshot-sender-id" = label, error, "failed to decode Raft message");
@@ -62,7 +64,7 @@ pub(super) async fn take(
         "receiving database snapshot"
     );
     let _inflight = from.is_some().then(|| Inflight::begin(&label));
-    let saved = incoming.save(index, rest).await.map_err(|error| {
+    let (saved, path) = incoming.save(index, size, rest).await.map_err(|error| {
         tracing::warn!(
             "remote-snapshot-sender-id" = label,
             "incoming-snapshot-index" = index,
@@ -82,7 +84,12 @@ pub(super) async fn take(
         "received and saved database snapshot"
     );
     let bytes = message.encoded_len() as u64 + saved;
-    context.accept(message, true).await.map_err(|error| match error {
+    let accepted = context.accept(message, true).await;
+    if let (Err(_), Some(path)) = (&accepted, path) {
+        // Raft has not taken the snapshot, so nothing will ever read the file.
+        let _ = threads::blocking(move || std::fs::remove_file(path)).await;
+    }
+    accepted.map_err(|error| match error {
         StepError::Removed | StepError::Mismatch => forbidden(&error),
         error => {
             tracing::warn!(%error, "failed to process Raft message");
@@ -120,6 +127,15 @@ impl Drop for Inflight {
     fn drop(&mut self) {
         self.0.dec();
     }
+}
+
+/// Why a database was not received.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReceiveError {
+    #[error(transparent)]
+    File(#[from] SnapError),
+    #[error("{0}")]
+    Other(String),
 }
 
 /// A body that has a database.
@@ -160,17 +176,34 @@ impl Inflow<'_> {
         Err("unexpected EOF".to_owned())
     }
 
-    /// Saves what follows the message; its bytes.
-    async fn save(&mut self, index: u64, rest: BytesMut) -> Result<u64, String> {
+    /// Saves the database that follows the message, of `size` bytes (0: unknown). Returns its
+    /// length, and its path unless an earlier snapshot had left a file there.
+    async fn save(
+        &mut self,
+        index: u64,
+        size: u64,
+        rest: BytesMut,
+    ) -> Result<(u64, Option<PathBuf>), String> {
         let context = Arc::clone(&self.transport.inner.context);
         let Ok(_permit) = context.receiving.try_acquire() else {
             return Err("too many snapshots at once".to_owned());
         };
         let dir = context.config.snap_dir.clone();
-        let file = blocking(move || Received::begin(&dir, index)).await?;
-        let (file, bytes) = self.copy(rest, file).await?;
-        blocking(move || file.finish()).await?;
-        Ok(bytes)
+        let received = async {
+            let file = blocking(move || Received::begin(&dir, index)?.expecting(size)).await?;
+            let (file, bytes) = self.copy(rest, file).await?;
+            let finish = move || {
+                let new_path = Some(file.path().to_owned()).filter(|path| !path.exists());
+                file.finish().map(|()| new_path)
+            };
+            Ok((bytes, blocking(finish).await?))
+        };
+        received.await.map_err(|error| {
+            if let ReceiveError::File(SnapError::NoSpace { bytes, .. }) = error {
+                context.sink.snapshot_too_large(bytes);
+            }
+            error.to_string()
+        })
     }
 
     /// Writes `rest` and all that still comes; the file and its bytes.
@@ -178,7 +211,7 @@ impl Inflow<'_> {
         &mut self,
         rest: BytesMut,
         file: Received,
-    ) -> Result<(Received, u64), String> {
+    ) -> Result<(Received, u64), ReceiveError> {
         let write =
             |mut file: Received, part: Bytes| blocking(move || file.write(&part).map(|()| file));
         let mut bytes = rest.len() as u64;
@@ -188,7 +221,7 @@ impl Inflow<'_> {
             let part = self.part().await;
             // Before any other error, so that the file is gone when the sender hears of that.
             let file = writing.await?;
-            let part = part?;
+            let part = part.map_err(ReceiveError::Other)?;
             let is_last = part.len() < WRITE_BYTES;
             bytes += part.len() as u64;
             writing = write(file, part);
@@ -213,7 +246,7 @@ impl Inflow<'_> {
 /// The work begins at once.
 pub(super) fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, SnapError> + Send + 'static,
-) -> impl Future<Output = Result<T, String>> {
+) -> impl Future<Output = Result<T, ReceiveError>> {
     let done = threads::blocking(work);
-    async { done.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string()) }
+    async { Ok(done.await.map_err(|error| ReceiveError::Other(error.to_string()))??) }
 }

@@ -1,14 +1,18 @@
-//! What members that are rusd ask each other beside etcd's protocol: what entries have done to a
-//! store, and a whole store. Both are POSTs of big-endian indexes; an etcd answers them with 404.
+//! What rusd members ask each other about their stores: the digests of applied entries, and a whole
+//! store. Both are POSTs of big-endian indexes; an etcd answers them with 404.
+//!
+//! A store is given only after a call back to the requester's registered peer URL has confirmed the
+//! request's random token. Member IDs alone are no secret.
 
 use super::client::{exchange, request};
 use super::outflow::{self, CHUNKS_MAX};
 use super::receive::{Inflow, blocking};
-use super::{Pool, Transport, wire};
+use super::{HashError, Pool, Transport, get_hash_kv, wire};
 use crate::apply::digest;
 use crate::base::ids::MemberId;
 use crate::base::release;
 use crate::cluster::members::Member;
+use crate::mvcc::corrupt::PeerHash;
 use crate::replica::agreement::Heard;
 use crate::replica::trail::Stretch;
 use crate::storage::image::Image;
@@ -21,7 +25,10 @@ use axum::routing::post;
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::StreamExt as _;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use parking_lot::Mutex;
+use ring::rand::SystemRandom;
 use std::convert::Infallible;
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,12 +38,13 @@ use tokio_stream::wrappers::ReceiverStream;
 
 const MARKS: &str = "/rusd/marks";
 const STORE: &str = "/rusd/store";
+const CONFIRM: &str = "/rusd/store/confirm";
 /// By which the sender applies entries.
 const X_RULES: HeaderName = HeaderName::from_static("x-rusd-rules");
-/// Of the store that follows.
-const X_BYTES: HeaderName = HeaderName::from_static("x-rusd-bytes");
-/// Two indexes.
-const QUESTION_BYTES_MAX: usize = 16;
+/// 128 random bits in hexadecimal, new for each request for a store.
+const X_TOKEN: HeaderName = HeaderName::from_static("x-rusd-token");
+/// Two indexes, or a token.
+const QUESTION_BYTES_MAX: usize = 32;
 /// For each step of a question about marks.
 const MARKS_WAIT: Duration = Duration::from_secs(2);
 /// A member reads its store through before it offers it.
@@ -73,6 +81,7 @@ pub struct Fetched {
     pub file: Received,
     /// Of the newest entry that it has.
     pub index: u64,
+    pub donor: MemberId,
 }
 
 fn rules() -> String {
@@ -83,12 +92,15 @@ fn rules() -> String {
 pub struct Stores {
     transport: Transport,
     pool: Pool,
+    /// Donor and token of the request for a store that is under way. A mutex, since the fetching
+    /// task sets it and the peer port's handler takes it.
+    pending: Mutex<Option<(MemberId, String)>>,
 }
 
 impl Stores {
     pub fn new(transport: Transport) -> Stores {
         let pool = Pool::new(transport.inner.context.config.connector.clone());
-        Stores { transport, pool }
+        Stores { transport, pool, pending: Mutex::default() }
     }
 
     /// Where questions are to be asked.
@@ -102,11 +114,34 @@ impl Stores {
     }
 
     fn headers(&self, to: &Member) -> HeaderMap {
-        let mut headers = wire::introduction(&self.transport.inner.context.config);
-        for (name, text) in [(wire::X_RAFT_TO, MemberId(to.id).to_string()), (X_RULES, rules())] {
-            headers.extend(HeaderValue::from_str(&text).ok().map(|value| (name, value)));
-        }
+        let mut headers = self.transport.headers_for(MemberId(to.id));
+        headers.extend(HeaderValue::from_str(&rules()).ok().map(|value| (X_RULES, value)));
         headers
+    }
+
+    /// A member's HashKV at `revision` (0: its newest), from the first of its URLs that answers.
+    pub async fn hash_kv(&self, of: &Member, revision: i64) -> Result<PeerHash, HashError> {
+        let config = &self.transport.inner.context.config;
+        let mut hash = Err(HashError::Other("it has no URL".to_owned()));
+        for url in &of.peer_urls {
+            hash = get_hash_kv(&config.connector, url, config.cluster, revision, OFFER_WAIT).await;
+            if !matches!(hash, Err(HashError::Other(_))) {
+                break;
+            }
+        }
+        hash
+    }
+
+    /// Whether the member at the registered peer URLs of `id` has sent a request with this token.
+    async fn is_confirmed(&self, id: MemberId, token: Bytes) -> bool {
+        for url in self.transport.peer(id).map(|peer| peer.urls()).unwrap_or_default() {
+            let headers = self.transport.headers_for(id);
+            let response = self.pool.post_with(&url, CONFIRM, headers, token.clone(), MARKS_WAIT);
+            if matches!(response.await, Ok((StatusCode::NO_CONTENT, _))) {
+                return true;
+            }
+        }
+        false
     }
 
     /// What these entries have done on a member; `None` if it does not answer.
@@ -136,20 +171,28 @@ impl Stores {
         offered: impl FnOnce(),
     ) -> Result<Fetched, NotFetched> {
         let config = &self.transport.inner.context.config;
-        let question = Bytes::copy_from_slice(&index_min.to_be_bytes());
+        let donor = MemberId(of.id);
         let mut refusal = "it has no URL".to_owned();
         for url in of.peer_urls.iter().filter_map(|url| wire::parse_url(url)) {
+            let token = ring::rand::generate(&SystemRandom::new());
+            let no_token = |_| NotFetched::Failed("the system has no random numbers".to_owned());
+            let token = format!("{:x}", u128::from_be_bytes(token.map_err(no_token)?.expose()));
+            *self.pending.lock() = Some((donor, token.clone()));
             let asked = async {
-                let request =
-                    request(Method::POST, &url, STORE, self.headers(of), question.clone())?;
+                let mut headers = self.headers(of);
+                headers.insert(X_TOKEN, HeaderValue::from_str(&token).map_err(io::Error::other)?);
+                let index = Bytes::copy_from_slice(&index_min.to_be_bytes());
+                let request = request(Method::POST, &url, STORE, headers, index)?;
                 exchange(&config.connector, &url, request, config.dial_timeout, OFFER_WAIT).await
             };
-            refusal = match asked.await {
+            let asked = asked.await;
+            *self.pending.lock() = None;
+            refusal = match asked {
                 Ok((answer, _connection)) if answer.status() == StatusCode::OK => {
                     let begun = self.begin(answer.headers(), index_min).await;
                     let (file, bytes) = begun.map_err(NotFetched::NoOffer)?;
                     offered();
-                    let saved = self.save(Body::new(answer.into_body()), file, bytes).await;
+                    let saved = self.save(Body::new(answer.into_body()), file, bytes, donor).await;
                     return saved.map_err(NotFetched::Failed);
                 }
                 Ok((answer, _)) if answer.status() == StatusCode::NOT_FOUND => {
@@ -164,54 +207,70 @@ impl Stores {
 
     /// A file for the store that is offered, and the bytes that it is to have.
     async fn begin(&self, offer: &HeaderMap, index_min: u64) -> Result<(Received, u64), String> {
-        let told = wire::text(offer, &X_BYTES).parse::<u64>();
+        let told = wire::text(offer, &wire::X_BYTES).parse::<u64>();
         let told = told.map_err(|_| "it does not tell the size of its store")?;
         let dir = self.transport.inner.context.config.snap_dir.clone();
         let (room, file) =
             blocking(move || Received::begin(&dir, index_min).map(|file| (file.room(), file)))
-                .await?;
+                .await
+                .map_err(|error| error.to_string())?;
         if room < told.saturating_add(ROOM_LEFT_BYTES_MIN) {
             return Err(format!("its store has {told} bytes, and the disk here has {room} left"));
         }
         Ok((file, told))
     }
 
-    async fn save(&self, body: Body, file: Received, told: u64) -> Result<Fetched, String> {
+    async fn save(
+        &self,
+        body: Body,
+        file: Received,
+        told: u64,
+        donor: MemberId,
+    ) -> Result<Fetched, String> {
         let mut inflow = Inflow { body, transport: &self.transport };
-        let (file, bytes) = inflow.copy(BytesMut::new(), file).await?;
+        let (file, bytes) =
+            inflow.copy(BytesMut::new(), file).await.map_err(|error| error.to_string())?;
         if bytes != told {
             return Err(format!("{bytes} of {told} bytes came"));
         }
-        blocking(move || file.check().map(|index| Fetched { file, index })).await
+        let checked = blocking(move || file.check().map(|index| Fetched { file, index, donor }));
+        checked.await.map_err(|error| error.to_string())
     }
 }
 
 struct Answering {
-    transport: Transport,
+    stores: Arc<Stores>,
     ask: Box<dyn Fn(Asked) + Send + Sync>,
     giving: Arc<Semaphore>,
 }
 
 /// The pages that answer other members by way of `ask`, which must not wait.
-pub fn router(transport: Transport, ask: impl Fn(Asked) + Send + Sync + 'static) -> Router {
+pub fn router(stores: Arc<Stores>, ask: impl Fn(Asked) + Send + Sync + 'static) -> Router {
     let giving = Arc::new(Semaphore::new(GIVING_MAX));
     Router::new()
         .route(MARKS, post(tell_marks))
         .route(STORE, post(give_store))
+        .route(CONFIRM, post(confirm_request))
         .layer(DefaultBodyLimit::max(QUESTION_BYTES_MAX))
-        .with_state(Arc::new(Answering { transport, ask: Box::new(ask), giving }))
+        .with_state(Arc::new(Answering { stores, ask: Box::new(ask), giving }))
 }
 
 impl Answering {
-    /// Who asks, if that is a member of this cluster and means this one.
     fn admit(&self, headers: &HeaderMap) -> Result<MemberId, StatusCode> {
-        let context = &self.transport.inner.context;
-        let is_meant = wire::text(headers, &wire::X_CLUSTER_ID)
-            == context.config.cluster.to_string()
-            && wire::text(headers, &wire::X_RAFT_TO) == context.config.local.to_string();
-        let sender = self.transport.sender(headers);
-        sender.filter(|id| is_meant && context.sink.is_known(*id)).ok_or(StatusCode::FORBIDDEN)
+        self.stores.transport.calling_member(headers).ok_or(StatusCode::FORBIDDEN)
     }
+}
+
+/// Confirms a donor's call back, once, if its body is the token of the pending request.
+async fn confirm_request(
+    State(answering): State<Arc<Answering>>,
+    headers: HeaderMap,
+    token: Bytes,
+) -> Result<StatusCode, StatusCode> {
+    let donor = answering.admit(&headers)?;
+    let mut pending = answering.stores.pending.lock();
+    let confirmed = pending.take_if(|(to, own)| *to == donor && own.as_bytes() == token);
+    confirmed.map(|_| StatusCode::NO_CONTENT).ok_or(StatusCode::GONE)
 }
 
 fn index(question: &mut Bytes) -> Result<u64, StatusCode> {
@@ -231,7 +290,8 @@ async fn tell_marks(
     (answering.ask)(Asked::Marks(index(&mut question)?..index(&mut question)?, reply));
     match answer.await.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)? {
         Heard::Marks(stretch) => Ok(stretch.encode()),
-        Heard::NoStore | Heard::Foreign => Err(StatusCode::GONE),
+        Heard::NoStore => Err(StatusCode::GONE),
+        Heard::Foreign => Err(StatusCode::NOT_FOUND),
     }
 }
 
@@ -241,10 +301,16 @@ async fn give_store(
     mut question: Bytes,
 ) -> Result<Response, StatusCode> {
     let to = answering.admit(&headers)?;
+    let index_min = index(&mut question)?;
+    let token = Bytes::copy_from_slice(wire::text(&headers, &X_TOKEN).as_bytes());
+    if !answering.stores.is_confirmed(to, token).await {
+        tracing::warn!("remote-peer-id" = %to, "refused a store to a request that is unconfirmed");
+        return Err(StatusCode::FORBIDDEN);
+    }
     let turn = answering.giving.clone().try_acquire_owned();
     let turn = turn.map_err(|_| StatusCode::TOO_MANY_REQUESTS)?;
     let (reply, answer) = oneshot::channel();
-    (answering.ask)(Asked::Store(index(&mut question)?, reply));
+    (answering.ask)(Asked::Store(index_min, reply));
     let database = answer.await.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
     // The engine has told of its damage.
     let prepared = outflow::prepare(database).await;
@@ -259,6 +325,6 @@ async fn give_store(
     });
     let mut response =
         Response::new(Body::from_stream(ReceiverStream::new(body).map(Ok::<_, Infallible>)));
-    response.headers_mut().insert(X_BYTES, bytes.into());
+    response.headers_mut().insert(wire::X_BYTES, bytes.into());
     Ok(response)
 }

@@ -21,6 +21,8 @@ pub(super) const X_MIN_CLUSTER_VERSION: HeaderName =
     HeaderName::from_static("x-min-cluster-version");
 pub(super) const X_CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 pub(super) const X_RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
+/// The size of the database in the body. Only rusd sends it.
+pub(super) const X_BYTES: HeaderName = HeaderName::from_static("x-rusd-bytes");
 pub(super) const X_PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 
 pub(super) const INCOMPATIBLE_VERSION: &str = "incompatible version";

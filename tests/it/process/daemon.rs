@@ -15,6 +15,7 @@ use rusd::pb::v3lockpb::lock_client::LockClient;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::OpenOptions;
 use std::net::TcpListener;
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -55,6 +56,8 @@ pub struct Member {
     log: PathBuf,
     /// How many files the process may open; as many as the tests if `None`.
     files: Option<u64>,
+    /// The user and group that the process runs as; those of the tests if `None`.
+    user: Option<u32>,
     process: Option<Child>,
     dir: TempDir,
 }
@@ -83,9 +86,18 @@ pub fn members(count: usize, extra: &[&str]) -> Vec<Member> {
             flags.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value.clone()]).collect();
         arguments.extend(extra.iter().map(|&argument| argument.to_owned()));
         let log = dir.path().join("log");
-        let (environment, files, process) = (Vec::new(), None, None);
-        let client_port = client;
-        Member { client_port, name, peer_url, arguments, environment, log, files, process, dir }
+        Member {
+            client_port: client,
+            name,
+            peer_url,
+            arguments,
+            environment: Vec::new(),
+            log,
+            files: None,
+            user: None,
+            process: None,
+            dir,
+        }
     };
     ports.iter().enumerate().map(member).collect()
 }
@@ -157,15 +169,26 @@ impl Member {
         let log = OpenOptions::new().create(true).append(true).open(&self.log).unwrap();
         let binary = std::env::var("RUSD_IT_BINARY")
             .unwrap_or_else(|_| env!("CARGO_BIN_EXE_rusd").to_owned());
-        let mut command = match self.files {
-            Some(files) => {
+        let mut command = match (self.files, self.user) {
+            (_, Some(user)) => {
+                // The build directory may be closed to that user.
+                let copy = self.dir.path().join("rusd");
+                if !copy.exists() {
+                    assert!(Command::new("cp").arg(binary).arg(&copy).status().unwrap().success());
+                }
+                std::os::unix::fs::chown(self.dir.path(), Some(user), Some(user)).unwrap();
+                let mut command = Command::new(copy);
+                command.uid(user).gid(user);
+                command
+            }
+            (Some(files), None) => {
                 // The shell becomes the member, so that signals reach it.
                 let mut shell = Command::new("sh");
                 let script = format!("ulimit -n {files}; exec \"$0\" \"$@\"");
                 shell.args(["-c", &script, &binary]);
                 shell
             }
-            None => Command::new(binary),
+            (None, None) => Command::new(binary),
         };
         let process = command
             .args(&self.arguments)
@@ -238,6 +261,11 @@ impl Member {
     /// From the next start on: it may open so many files, and not raise that.
     pub fn limit_files(&mut self, files: u64) {
         self.files = Some(files);
+    }
+
+    /// From the next start on: it runs as this user, which needs root.
+    pub fn run_as(&mut self, user: Option<u32>) {
+        self.user = user;
     }
 
     /// Everything it has stored is lost.

@@ -101,19 +101,24 @@ async fn a_damaged_database_is_exchanged_while_its_member_runs_and_at_a_start() 
     assert_eq!(aside, b"what a disk has left");
 }
 
-/// Stops a member whose log then loses one put; with `database_too` that file does as well.
+/// Stops a member whose log is then truncated in place, by one put. With `database_too` that file
+/// is set back as well.
 async fn cut(member: &mut Member, database_too: bool) {
     member.kill();
     let segment = names(member, "wal", ".wal").pop().unwrap();
-    let files = [segment].into_iter().chain(database_too.then(|| database(member)));
-    let before: Vec<_> = files.map(|path| (fs::read(&path).unwrap(), path)).collect();
+    let end = fs::read(&segment).unwrap().iter().rposition(|byte| *byte != 0).unwrap() + 1;
+    let older = fs::read(database(member)).unwrap();
     member.run("").await;
     put(member).await;
     let index = member.status().await.raft_applied_index;
     let written = async || member.metric("rusd_checkpoint_index").await.unwrap().parse::<u64>();
     member.until("in the database", async || written().await.unwrap() >= index).await;
     member.kill();
-    before.into_iter().for_each(|(bytes, path)| fs::write(path, bytes).unwrap());
+    let segment = fs::OpenOptions::new().write(true).open(segment).unwrap();
+    segment.set_len(end.next_multiple_of(8) as u64).unwrap();
+    if database_too {
+        fs::write(database(member), older).unwrap();
+    }
 }
 
 #[tokio::test]
@@ -144,4 +149,54 @@ async fn a_lone_member_whose_log_was_cut_says_what_keeps_the_most() {
 
     cut(&mut member, false).await;
     member.fails("No entry is lost; the database is whole up to entry").await;
+}
+
+#[tokio::test]
+async fn copy_of_a_wrong_store_does_not_outvote_the_right_one() {
+    let mut all = start(members(3, &[]), "").await;
+    let [wrong, copy, right] = [0, 1, 2];
+    // While the right member is down, nobody can tell that a store has become wrong.
+    all[right].kill();
+    all[copy].kill();
+    fs::write(database(&all[copy]), "what a disk has left").unwrap();
+    all[wrong].kill();
+    all[copy].start("snap-receive=return(EIO)");
+    all[wrong].run(PLANT).await;
+    put(&all[wrong]).await;
+    all[copy].restart("").await;
+    // Nor does the wrong member remember the entry.
+    all[wrong].stop().await;
+    all[wrong].run("").await;
+    all[right].run("").await;
+
+    let (key, value) = ("key".into(), rpc::compare::TargetUnion::Value("value".into()));
+    let target = rpc::compare::CompareTarget::Value as i32;
+    let compare =
+        vec![rpc::Compare { key, target, target_union: Some(value), ..Default::default() }];
+    let put = rpc::PutRequest { key: "next".into(), ..Default::default() };
+    let success = vec![rpc::RequestOp { request: Some(rpc::request_op::Request::RequestPut(put)) }];
+    all[right].kv().txn(rpc::TxnRequest { compare, success, failure: vec![] }).await.unwrap();
+    all[right].logged("stores differ").await;
+    let is_alarmed = async || all[wrong].status().await.errors.concat().contains("CORRUPT");
+    all[right].until("alarmed", is_alarmed).await;
+    assert!(!all[right].log().contains("gave up the store"), "{}", all[right].log());
+}
+
+#[tokio::test]
+async fn store_is_not_given_to_a_stranger_who_knows_the_ids() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    let all = start(members(2, &[]), "").await;
+    let (header, from) = (all[0].status().await.header.unwrap(), all[1].id().await);
+    let request = format!(
+        "POST /rusd/store HTTP/1.1\r\nHost: m0\r\nX-Etcd-Cluster-ID: {:x}\r\nX-Raft-To: {:x}\r\n\
+         X-Server-From: {from:x}\r\nX-Rusd-Token: 1\r\nContent-Length: 8\r\n\r\n\0\0\0\0\0\0\0\x01",
+        header.cluster_id, header.member_id
+    );
+    let address = all[0].peer_url.strip_prefix("http://").unwrap();
+    let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).await.unwrap();
+    assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 403");
+    all[0].logged("refused a store").await;
 }

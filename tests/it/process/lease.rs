@@ -246,3 +246,19 @@ async fn a_leader_that_was_asleep_revokes_nothing() {
         expires(&members[next], id).await;
     }
 }
+
+#[tokio::test]
+async fn lease_granted_at_a_follower_is_found_at_once() {
+    let members = super::daemon::cluster(3, "").await;
+    let [_, follower, _] = super::daemon::roles(&members).await;
+    let client = async || {
+        let mut leases = members[follower].lease();
+        for _ in 0..300 {
+            let grant = rpc::LeaseGrantRequest { id: 0, ttl: 600 };
+            let id = leases.lease_grant(grant).await.unwrap().into_inner().id;
+            let found = leases.lease_time_to_live(rpc::LeaseTimeToLiveRequest { id, keys: false });
+            assert!(found.await.unwrap().into_inner().ttl > 0);
+        }
+    };
+    tokio::join!(client(), client(), client(), client());
+}

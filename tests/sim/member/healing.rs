@@ -129,6 +129,7 @@ impl Life {
         let mut machine = open(&engine)?;
         // The history may not have seen these entries on any sound store yet.
         let mut witness = Agreed { machine: open(&state.engine)?, cluster: state.cluster };
+        catch_up.begin(&mut machine).map_err(|error| error.to_string())?;
         let mut caught_up = Vec::new();
         for entry in &entries {
             CatchUp::feed(&mut machine, entry)?;

@@ -5,18 +5,20 @@ use super::snapshots::CATCHUP_ENTRIES;
 use super::store::{Applied, NOON};
 use super::{ELECTION_TICKS, Life};
 use crate::bug::Bug;
-use crate::chance::mix;
+use crate::chance::{Chance, mix};
 use crate::disk::{Disk, Engine};
 use rusd::apply::{Machine, Options};
 use rusd::base::ids::MemberId;
-use rusd::cluster::members::Member as Listed;
+use rusd::cluster::members::{Member as Listed, Members};
 use rusd::cluster::state::Cluster;
 use rusd::lease::schedule::Schedule;
 use rusd::mvcc::watch::Watchers;
+use rusd::pb::raftpb::Entry;
 use rusd::raft::bootstrap::bootstrap;
-use rusd::raft::driver::{Driver, Settings};
+use rusd::raft::driver::{Change, Driver, Settings};
 use rusd::raft::node::{Gone, RaftNode};
 use rusd::replica::{Agreed, EntryContent, Recovery, Replica};
+use rusd::v2::Time;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
@@ -39,6 +41,8 @@ pub struct Facts {
     pub gathers: bool,
     /// Its store cannot be read.
     pub damaged: bool,
+    /// What its store had applied before it stopped.
+    pub applied_before: u64,
     pub bug: Option<Bug>,
 }
 
@@ -95,6 +99,11 @@ impl Life {
         let cluster = snapshot.map_or_else(Cluster::default, |state| state.cluster);
         let mut state = Agreed { machine, cluster };
         let ahead = recovery.ahead();
+        let replayed = entries.iter().filter(|entry| ahead.contains(&entry.index));
+        let with_other_flags = match facts.damaged {
+            true => None,
+            false => replay_with_other_flags(&engine, &state.cluster, replayed, facts)?,
+        };
         let mut done = Vec::new();
         for entry in entries.iter().filter(|entry| ahead.contains(&entry.index)) {
             let anew = entry.index > state.machine.position().0;
@@ -110,6 +119,9 @@ impl Life {
                 let next = state.machine.position().0 + 1;
                 state.machine.apply(next, entry.term, request);
             }
+        }
+        if with_other_flags.is_some_and(|members| members != *state.cluster.members()) {
+            return Err(format!("members: {id} has others after a restart with other flags"));
         }
         recovery.mend(&mut state).map_err(|error| error.to_string())?;
         let commit = recovery.hard_state().commit;
@@ -155,6 +167,39 @@ impl Life {
         life.settle_timeout();
         Ok((life, done))
     }
+}
+
+/// The members after a start on a copy of the store, with other values for every flag that apply
+/// reads, and another time of day. `None` if a membership change is among the entries that the
+/// member never applied: that one may depend on the flags.
+fn replay_with_other_flags<'a>(
+    engine: &Engine,
+    cluster: &Cluster,
+    entries: impl Iterator<Item = &'a Entry> + Clone,
+    facts: Facts,
+) -> Result<Option<Members>, String> {
+    let mut changes = entries.clone().filter(|entry| Change::of(entry).is_some());
+    if changes
+        .next()
+        .is_none_or(|first| changes.last().unwrap_or(first).index > facts.applied_before)
+    {
+        return Ok(None);
+    }
+    let mut chance = Chance::new(mix(facts.seed ^ facts.life));
+    let options = Options {
+        learners_max: [0, 2, 9][chance.below(3) as usize],
+        patch: chance.below(37) as u32,
+        min_ttl: chance.between(1, 9) as i64,
+        quota_bytes: chance.below(100_000) as i64,
+        persist_checkpoints: chance.one_in(2),
+        ..Options::default()
+    };
+    let machine = Machine::open(Arc::new(engine.copy(None)), options).map_err(|e| e.to_string())?;
+    let mut state = Agreed { machine, cluster: cluster.clone() };
+    for entry in entries {
+        state.apply(entry, Time(chance.below(1 << 60) as i64))?;
+    }
+    Ok(Some(state.cluster.members().clone()))
 }
 
 pub(super) fn open(engine: &Arc<Engine>) -> Result<Machine, String> {

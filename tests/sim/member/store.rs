@@ -195,6 +195,7 @@ impl Life {
             // Whoever asks looks at the machine.
             Does::Changed(_)
             | Does::GaveUp(_)
+            | Does::Diverged(_)
             | Does::Alarms(_)
             | Does::Downgrade(_)
             | Does::Tokens(_)

@@ -105,9 +105,8 @@ impl World {
     /// A member is there no more, and whoever talked to it finds out. False if it was not.
     pub(super) fn stop(&mut self, id: u64) -> bool {
         let node = self.nodes.get_mut(&id).expect("an id of ours");
-        if node.life.take().is_none() {
-            return false;
-        }
+        let Some(life) = node.life.take() else { return false };
+        node.applied_before = if life.has_store() { life.applied } else { 0 };
         node.incarnation += 1;
         node.busy_until = 0;
         node.behind_until = 0;
@@ -144,7 +143,8 @@ impl World {
         node.joined = true;
         let Plan { snapshots, ties, gathers, .. } = self.plan;
         let (seed, life, bug) = (self.seed, node.incarnation, self.bug);
-        let facts = Facts { seed, life, snapshots, ties, gathers, bug, damaged: node.damaged };
+        let (damaged, applied_before) = (node.damaged, node.applied_before);
+        let facts = Facts { seed, life, snapshots, ties, gathers, bug, damaged, applied_before };
         let now = self.start + Duration::from_micros(node.clock.at(self.now));
         let (life, done) = Life::start(id, &node.disk, &node.engine, facts, remotes, now)?;
         let (applied, members) = (life.applied, life.members());

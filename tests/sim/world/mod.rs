@@ -84,6 +84,8 @@ struct Node {
     slow_disk: bool,
     /// Its store cannot be read.
     damaged: bool,
+    /// What its store had applied at the end of its last life; 0 if it had none.
+    applied_before: u64,
     /// No save succeeds until then.
     disk_full_until: u64,
     clock: Clock,

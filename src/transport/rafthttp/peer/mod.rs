@@ -282,6 +282,11 @@ impl Peer {
     }
 
     /// Since when the peer is reachable.
+    /// The peer URLs that the cluster has registered for this member.
+    pub(super) fn urls(&self) -> Vec<Url> {
+        self.remote.contact.picker.0.lock().0.clone()
+    }
+
     pub(super) fn active_since(&self) -> Option<Instant> {
         *self.remote.contact.active.lock()
     }

@@ -111,7 +111,7 @@ async fn prepare_and_post(contact: &Contact, outgoing: Outgoing) -> io::Result<u
     failpoint::io(failpoint::SNAP_SEND)?;
     let url = contact.picker.pick()?;
     let patience = ANSWER_WAIT + Duration::from_secs(size / CHECKED_BYTES_PER_SECOND_MIN);
-    let posted = post(contact, &url, message, database, patience).await;
+    let posted = post(contact, &url, message, (database, size), patience).await;
     if posted.is_err() {
         contact.picker.unreachable(&url);
     }
@@ -122,14 +122,16 @@ async fn post(
     contact: &Contact,
     url: &Url,
     message: Message,
-    database: Box<dyn Image>,
+    (database, size): (Box<dyn Image>, u64),
     patience: Duration,
 ) -> io::Result<()> {
     let config = &contact.context.config;
     let mut client = dial(&config.connector, url, config.dial_timeout).await?;
     let (chunks, body) = mpsc::channel::<Bytes>(CHUNKS_MAX);
     let body = ReceiverStream::new(body).map(|chunk| Ok(Frame::data(chunk))).boxed();
-    let answering = client.sender.send_request(request(contact, url, StreamBody::new(body))?);
+    let mut request = request(contact, url, StreamBody::new(body))?;
+    request.headers_mut().insert(wire::X_BYTES, size.into());
+    let answering = client.sender.send_request(request);
     let mut answering = std::pin::pin!(answering);
     let answer = tokio::select! {
         // Before everything is sent, it is a refusal.

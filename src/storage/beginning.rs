@@ -2,31 +2,35 @@
 //! database file. etcd 3.7 starts without the first, and 3.8 is to write none.
 
 use crate::base::ids::MemberId;
-use crate::base::release;
 use crate::cluster::members::{Member, add_change, remove_change};
 use crate::cluster::state::Cluster;
 use crate::cluster::version::CLUSTER_VERSION;
 use crate::pb::etcdserverpb::InternalRaftRequest;
 use crate::pb::membershippb::{Attributes, ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
 use crate::raft::log::LogSummary;
-use crate::storage::datadir::DataDir;
 use crate::storage::{import, snap};
 use std::fs::File;
+use std::path::Path;
 
 /// Members and tree before the first entry that is fed; index and term of the entry before that, 0
 /// for the beginning of the log.
 #[derive(Default)]
-pub(in crate::node) struct Beginning {
+pub struct Beginning {
     pub index: u64,
     pub term: u64,
     pub cluster: Cluster,
 }
 
 impl Beginning {
-    /// That of a directory with this log.
-    pub(super) fn find(dir: &DataDir, log: &LogSummary) -> Result<Beginning, String> {
+    /// That of the directory `snap_dir` with this log. `database` is given if it may stand in for a
+    /// missing `.snap` file, which alone has keys of the v2 API.
+    pub(super) fn find(
+        snap_dir: &Path,
+        database: Option<&File>,
+        log: &LogSummary,
+    ) -> Result<Beginning, String> {
         let recorded: Vec<(u64, u64)> = log.committed_snapshots().collect();
-        let snap = snap::newest(&dir.snap(), &recorded).map_err(|error| error.to_string())?;
+        let snap = snap::newest(snap_dir, &recorded).map_err(|error| error.to_string())?;
         if let Some(snap) = snap {
             let (index, term) = (snap.index, snap.term);
             let cluster = Cluster::from_snapshot(&snap.tree, &snap.conf_state)
@@ -34,20 +38,17 @@ impl Beginning {
             tracing::info!(index, term, "the log follows a snapshot");
             return Ok(Beginning { index, term, cluster });
         }
-        // Only a `.snap` file has keys of the v2 API.
-        let is_enough = log.first_index > 1 && !release::minor().has_v2;
-        let database = dir.database().filter(|_| is_enough);
-        database.map_or_else(
+        database.filter(|_| log.first_index > 1).map_or_else(
             || Ok(Beginning::default()),
             |database| {
                 Beginning::of_database(database)
-                    .map_err(|error| format!("{}: {error}", dir.snap_db().display()))
+                    .map_err(|error| format!("{}: {error}", snap_dir.join("db").display()))
             },
         )
     }
 
     /// That of a directory without `.snap` file.
-    pub(in crate::node) fn of_database(database: &File) -> Result<Beginning, String> {
+    pub fn of_database(database: &File) -> Result<Beginning, String> {
         let text = |error: import::ImportError| error.to_string();
         let mut cluster = Cluster::default();
         let mut change = |change| {

@@ -1,0 +1,36 @@
+//! Keeps a write transaction out of the log if one of its ranges would make it fail.
+//!
+//! Before 3.7, etcd drops the ranges of a transaction that no local caller waits for (v3.5.36
+//! `server/etcdserver/server.go` removeNeedlessRangeReqs). An etcd member would therefore apply the
+//! writes of a transaction that has failed here, and the stores would differ.
+
+use super::edge::Edge;
+use crate::actors::handle::auth::Credentials;
+use crate::apply;
+use crate::base::error::{Error, Result};
+use crate::base::{release, threads};
+use crate::pb::etcdserverpb as rpc;
+
+impl Edge {
+    /// Rejects a write transaction whose branch has a range at a compacted or future revision. It
+    /// costs a linearizable read, and only for a transaction with a range at an explicit revision.
+    pub(super) async fn precheck_txn(
+        &self,
+        credentials: &Credentials,
+        txn: &rpc::TxnRequest,
+    ) -> Result<()> {
+        if release::minor().checks_txn_ranges_everywhere || !apply::reads_at_revision(txn) {
+            return Ok(());
+        }
+        let Some(core) = self.node.core() else { return Ok(()) };
+        self.node.linearizable_read_notify().await?;
+        if self.node.alarms().iter().any(|raised| raised.alarm() == rpc::AlarmType::Corrupt) {
+            return Err(Error::Corrupt);
+        }
+        // The error would reveal the result of the compares.
+        self.may_txn(credentials, txn).await?;
+        let (reader, leases, txn) = (self.reads.reader.clone(), core.leases.clone(), txn.clone());
+        let checked = threads::blocking(move || apply::precheck_txn(&reader, &leases, &txn));
+        checked.await.unwrap_or(Err(Error::Stopped))
+    }
+}

@@ -1,0 +1,173 @@
+//! Full disks, by the failpoint `disk-room`: the member's own problem unless the quorum needs it.
+
+use super::checkpoint::names;
+use super::daemon::{Member, joiner, leader, members, roles};
+use super::membership::{once_healthy, try_add};
+use super::watch::watch;
+use rusd::pb::etcdserverpb as rpc;
+use rusd::pb::etcdserverpb::alarm_request::AlarmAction;
+use std::path::PathBuf;
+use tonic::Code;
+
+const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
+
+/// The member's disk is full for as long as this file exists.
+fn switch(member: &Member) -> PathBuf {
+    member.data_dir().with_extension("full")
+}
+
+fn start(member: &mut Member) {
+    member.start(&format!("disk-room=return(while {})", switch(member).display()));
+}
+
+async fn fill(member: &Member) {
+    std::fs::write(switch(member), "").unwrap();
+    member.until("unhealthy", async || !passes(member, "/health").await).await;
+}
+
+fn free(member: &Member) {
+    std::fs::remove_file(switch(member)).unwrap();
+}
+
+async fn cluster(count: usize) -> Vec<Member> {
+    let mut all = members(count, &[]);
+    all.iter_mut().for_each(start);
+    for member in &all {
+        member.ready().await;
+    }
+    all
+}
+
+async fn passes(member: &Member, path: &str) -> bool {
+    member.page(&format!("GET {path}")).await.is_some_and(|page| page.starts_with("HTTP/1.1 200"))
+}
+
+async fn takes_puts(member: &Member) {
+    member.until("a put", async || member.put("k", "v").await.is_ok()).await;
+}
+
+async fn refuses_puts(member: &Member) {
+    let refused = async || member.put("k", "v").await.is_err_and(|e| e.message() == NO_SPACE);
+    member.until("space exceeded", refused).await;
+}
+
+async fn assert_alive_but_not_ready(member: &Member) {
+    member.until("live", async || passes(member, "/livez").await).await;
+    assert!(passes(member, "/health?exclude=NOSPACE&serializable=true").await);
+    assert!(!passes(member, "/readyz").await && !passes(member, "/health").await);
+}
+
+#[tokio::test]
+async fn full_leader_stands_by_while_the_others_write_and_catches_up() {
+    let mut all = cluster(3).await;
+    let [full, a, b] = roles(&all).await;
+    let mut events = watch(&all[full], 0).await;
+    fill(&all[full]).await;
+    leader(&all, &[a, b]).await;
+    for other in [a, b] {
+        takes_puts(&all[other]).await;
+        assert!(passes(&all[other], "/health").await);
+        assert_eq!(all[other].alarm(AlarmAction::Get, 0, 0).await, []);
+    }
+    assert_eq!(events.message().await.unwrap_err().code(), Code::Unavailable);
+    assert_eq!(all[full].put("k", "v").await.unwrap_err().code(), Code::Unavailable);
+    assert_alive_but_not_ready(&all[full]).await;
+
+    // It counts as down, so the cluster cannot spare another member.
+    let remove = rpc::MemberRemoveRequest { id: all[b].id().await };
+    let refusal = all[a].cluster().member_remove(remove).await.unwrap_err();
+    assert_eq!(refusal.message(), "etcdserver: unhealthy cluster");
+
+    all[full].kill();
+    start(&mut all[full]);
+    assert_alive_but_not_ready(&all[full]).await;
+    let revision = all[a].put("while", "full").await.unwrap();
+    free(&all[full]);
+    all[full].ready().await;
+    assert_eq!(all[full].hash_kv(revision).await.hash, all[a].hash_kv(revision).await.hash);
+}
+
+#[tokio::test]
+async fn needed_member_stops_puts_everywhere_until_the_quorum_can_spare_it() {
+    let mut all = cluster(3).await;
+    let [other, full, down] = roles(&all).await;
+    all[down].kill();
+    fill(&all[full]).await;
+    for member in [&all[other], &all[full]] {
+        refuses_puts(member).await;
+        let delete = rpc::DeleteRangeRequest { key: "k".into(), ..Default::default() };
+        member
+            .until("a delete", async || member.kv().delete_range(delete.clone()).await.is_ok())
+            .await;
+        member.ready().await;
+    }
+    let alarms = all[other].alarm(AlarmAction::Get, 0, 0).await;
+    assert_eq!(
+        alarms.iter().map(|alarm| alarm.member_id).collect::<Vec<_>>(),
+        [all[full].id().await]
+    );
+    start(&mut all[down]);
+    takes_puts(&all[other]).await;
+}
+
+#[tokio::test]
+async fn disk_state_ends_with_its_cause_and_leaves_an_operators_alarm() {
+    let mut member = cluster(1).await.remove(0);
+    fill(&member).await;
+    refuses_puts(&member).await;
+    member.stop().await;
+    free(&member);
+    start(&mut member);
+    member.ready().await;
+    member.put("k", "v").await.unwrap();
+
+    let (id, no_space) = (member.id().await, rpc::AlarmType::Nospace as i32);
+    member.alarm(AlarmAction::Activate, id, no_space).await;
+    std::fs::write(switch(&member), "").unwrap();
+    member.measures("rusd_disk_full", "1").await;
+    free(&member);
+    member.measures("rusd_disk_full", "0").await;
+    assert_eq!(member.put("k", "v").await.unwrap_err().message(), NO_SPACE);
+    assert_eq!(member.alarm(AlarmAction::Get, 0, 0).await.len(), 1);
+}
+
+#[tokio::test]
+async fn full_learner_raises_no_alarm() {
+    let voter = cluster(1).await.remove(0);
+    let mut learner = joiner("learner", &[&voter]);
+    once_healthy(async || try_add(&voter, &learner.peer_url, true).await).await;
+    start(&mut learner);
+    learner.logged("ready to serve client requests").await;
+    std::fs::write(switch(&learner), "").unwrap();
+    learner.logged("no space left on device").await;
+    for _ in 0..50 {
+        voter.put("k", "v").await.unwrap();
+    }
+    assert_eq!(voter.alarm(AlarmAction::Get, 0, 0).await, []);
+}
+
+#[tokio::test]
+async fn failed_defragmentation_leaves_no_temporary_file() {
+    let mut member = cluster(1).await.remove(0);
+    member.put("k", "v").await.unwrap();
+    member.stop().await;
+    for failpoint in ["disk-room", "checkpoint-write", "checkpoint-rename"] {
+        member.run(&format!("{failpoint}=return(ENOSPC)")).await;
+        let failure = member.maintenance().defragment(rpc::DefragmentRequest {}).await.unwrap_err();
+        assert!(failure.message().to_lowercase().contains("no space left"), "{failure}");
+        assert_eq!(names(&member, "snap", "db.tmp.rusd"), [] as [PathBuf; 0], "{failpoint}");
+        member.kill();
+    }
+}
+
+#[tokio::test]
+async fn engine_survives_a_disk_that_fills_in_the_middle_of_a_write() {
+    let mut member = members(1, &[]).remove(0);
+    member.run("").await;
+    member.stop().await;
+    member.run("engine-commit=2*return(ENOSPC)->off").await;
+    let revision = member.put("k", "v").await.unwrap();
+    member.compact(revision).await;
+    member.put("k", "w").await.unwrap();
+    assert!(!member.log().contains("the engine failed"), "{}", member.log());
+}
