@@ -103,15 +103,18 @@ var defragment = &operationKind{
 		return isVoter(member) && member.running && len(m.readers()) > 0
 	},
 	execute: func(c *cluster, _ *model, op operation) {
-		request := func() error {
-			_, err := call[*pb.DefragmentResponse](c.members[op.member].node, &pb.DefragmentRequest{})
-			return err
-		}
+		node := c.members[op.member].node
 		if c.model.members[op.member].diskFull {
-			request()
-		} else {
-			c.await(checkOperation, request)
+			call[*pb.DefragmentResponse](node, &pb.DefragmentRequest{})
+			return
 		}
+		c.await(checkOperation, func() error {
+			// A retry would only queue behind the first attempt, so that gets all the time.
+			ctx, cancel := harness.Ctx(c.patience)
+			defer cancel()
+			_, err := node.Maint().Defragment(ctx, &pb.DefragmentRequest{})
+			return err
+		})
 	},
 }
 
