@@ -250,7 +250,7 @@ impl Core {
     }
 
     /// [`Core::leads`] for a call about one lease. A client that is told "not found" drops its
-    /// session, so a leader that lacks the lease first confirms that no later leader has granted it.
+    /// session, so a leader that lacks the lease first confirms that no later one has granted it.
     async fn leads_for(&self, id: LeaseId) -> Result<()> {
         self.leads().await?;
         if self.leases.get(id).is_none() {

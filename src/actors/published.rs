@@ -297,7 +297,7 @@ impl Published {
         self.alarms.store(Arc::new(alarms));
     }
 
-    /// Proposes to raise this member's NOSPACE alarm or to clear it, without waiting for the outcome.
+    /// Proposes to raise or clear this member's NOSPACE alarm, without waiting for the outcome.
     pub fn propose_no_space(&self, action: rpc::alarm_request::AlarmAction) {
         let (member_id, alarm) = (self.member_id.0, rpc::AlarmType::Nospace as i32);
         let alarm = Some(rpc::AlarmRequest { action: action as i32, member_id, alarm });

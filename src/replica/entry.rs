@@ -140,6 +140,14 @@ impl Agreed {
         (id, Changed { change, outcome, conf_state }, result)
     }
 
+    /// Waits until the outcomes of the applied membership changes are on disk. A restart takes them
+    /// from there, whatever its flags are.
+    pub(super) fn persist_membership(&mut self) {
+        if let Err(error) = self.machine.persist() {
+            tracing::warn!(%error, "the outcome of a membership change is not on disk yet");
+        }
+    }
+
     /// The rows that the newest entry has left in the engine on behalf of membership.
     pub fn rows_of_members(&self, asked: &EntryContent) -> Vec<Op> {
         let members = self.cluster.members();

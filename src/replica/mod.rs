@@ -227,10 +227,7 @@ impl<W> Replica<W> {
             deeds.push(Deed::Answers(answers));
         }
         if !changes.is_empty() {
-            // A restart takes their outcomes from the store, whatever its flags are.
-            if let Err(error) = self.state.machine.persist() {
-                tracing::warn!(%error, "the outcome of a membership change is not on disk yet");
-            }
+            self.state.persist_membership();
             let own = Ok(PeerChange::Remove(self.own));
             let is_removed = changes.iter().any(|change| change.changed.outcome == own);
             deeds.extend(is_removed.then_some(Deed::Removed));

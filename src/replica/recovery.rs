@@ -40,6 +40,8 @@ pub struct Recovery {
     newest_limited_change: u64,
     /// Index of the newest entry fed that lowered the cluster version; 0: none.
     version_fell_at: u64,
+    /// Whether a membership change was fed that the store had not applied before.
+    has_new_change: bool,
     /// Rows that membership has left, by their newest state.
     rows: BTreeMap<(Bucket, Bytes), Option<Bytes>>,
 }
@@ -60,6 +62,7 @@ impl Recovery {
             newest_v2: 0,
             newest_limited_change: 0,
             version_fell_at: 0,
+            has_new_change: false,
             rows: BTreeMap::new(),
         })
     }
@@ -112,7 +115,9 @@ impl Recovery {
 
     /// Applies an entry; `now` is the time of day. An error ends the start.
     pub fn feed(&mut self, state: &mut Agreed, entry: &Entry, now: Time) -> Result<Done, String> {
+        let is_new = entry.index > state.machine.position().0;
         let done = state.apply(entry, now).map_err(|e| format!("entry {}: {e}", entry.index))?;
+        self.has_new_change |= is_new && matches!(done.asked, EntryContent::Change(_));
         match &done.asked {
             EntryContent::V2(_) => self.newest_v2 = entry.index,
             EntryContent::Change(changed) if changed.depends_on_max_learners() => {
@@ -136,7 +141,11 @@ impl Recovery {
             return Ok(0);
         }
         let left = state.machine.mend(std::mem::take(&mut self.rows))?;
-        Ok(left + state.machine.mend_members(state.cluster.members())?)
+        let mended = left + state.machine.mend_members(state.cluster.members())?;
+        if std::mem::take(&mut self.has_new_change) {
+            state.persist_membership();
+        }
+        Ok(mended)
     }
 
     /// The log goes on in another way behind what was fed.

@@ -135,7 +135,7 @@ impl StoreActor {
             verification.differs = true;
             tracing::error!(
                 "donor-member-id" = %donor,
-                "the copied store differs from the other voters': either they or the donor are wrong"
+                "the copied store differs from the other voters': they or the donor are wrong"
             );
         }
         verification.due = Some(now + verification.pause);

@@ -66,8 +66,8 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         } else if lost.stalled_ticks >= EXIT_TIMEOUTS * timeout && lost.quiet_ticks < timeout {
             return Err(format!(
                 "the Raft log ends at entry {last_index}, but this member has acknowledged entry \
-                 {}: its data directory was rolled back, or restored from an older copy. Remove the \
-                 member (etcdctl member remove {}), move its data away, and add it again as a \
+                 {}: its data directory was rolled back, or restored from an older copy. Remove \
+                 the member (etcdctl member remove {}), move its data away, and add it again as a \
                  learner (etcdctl member add --learner)",
                 lost.acknowledged,
                 self.driver.member()

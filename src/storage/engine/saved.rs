@@ -71,7 +71,7 @@ impl Engine {
     pub(super) fn remove_parts(&self) {
         for (_, path) in self.part_files().unwrap_or_default() {
             if let Err(error) = fs::remove_file(&path) {
-                tracing::warn!(file = %path.display(), %error, "failed to remove a saved key index");
+                tracing::warn!(file = %path.display(), %error, "cannot remove a saved key index");
             }
         }
     }

@@ -120,8 +120,9 @@ impl Life {
                 state.machine.apply(next, entry.term, request);
             }
         }
-        if with_other_flags.is_some_and(|members| members != *state.cluster.members()) {
-            return Err(format!("members: {id} has others after a restart with other flags"));
+        let members = state.cluster.members();
+        if let Some(other) = with_other_flags.filter(|other| other != members) {
+            return Err(format!("other flags: {id} restarts with {other:?}, and not {members:?}"));
         }
         recovery.mend(&mut state).map_err(|error| error.to_string())?;
         let commit = recovery.hard_state().commit;

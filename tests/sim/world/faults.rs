@@ -106,7 +106,9 @@ impl World {
     pub(super) fn stop(&mut self, id: u64) -> bool {
         let node = self.nodes.get_mut(&id).expect("an id of ours");
         let Some(life) = node.life.take() else { return false };
-        node.applied_before = if life.has_store() { life.applied } else { 0 };
+        // An engine that a start has made from a snapshot is not kept here, and so is lost whole.
+        let is_kept = life.has_store() && Arc::ptr_eq(&life.engine(), &node.engine);
+        node.applied_before = if is_kept { life.applied } else { 0 };
         node.incarnation += 1;
         node.busy_until = 0;
         node.behind_until = 0;
