@@ -11,6 +11,17 @@ pub fn limit(controller: &str, file: &str, old: &str) -> Option<u64> {
     limit_in(PLACES.0, PLACES.1, controller, (file, old))
 }
 
+/// The bytes of memory that the process may use before the kernel throttles it (`memory.high`) or
+/// kills it (`memory.max`).
+pub fn memory_limit() -> Option<u64> {
+    memory_limit_in(PLACES.0, PLACES.1)
+}
+
+fn memory_limit_in(groups: &str, root: &str) -> Option<u64> {
+    let limit = |file| limit_in(groups, root, "memory", (file, "memory.limit_in_bytes"));
+    ["memory.max", "memory.high"].into_iter().filter_map(limit).min()
+}
+
 fn limit_in(groups: &str, root: &str, controller: &str, (file, old): (&str, &str)) -> Option<u64> {
     let groups = std::fs::read_to_string(groups).ok()?;
     let places = groups.lines().filter_map(|line| {
@@ -48,13 +59,15 @@ mod tests {
         let found = |text: &str| {
             std::fs::write(&groups, text).unwrap();
             let (groups, root) = (groups.to_str().unwrap(), root.path().to_str().unwrap());
-            limit_in(groups, root, "memory", ("memory.max", "memory.limit_in_bytes"))
+            memory_limit_in(groups, root)
         };
         assert_eq!(found("0::/a/b\n"), None);
         set("a/b", "memory.max", "max\n");
         set("a", "memory.max", "300\n");
         set("memory", "memory.limit_in_bytes", "100\n");
         assert_eq!(found("0::/a/b\n"), Some(300));
+        set("a/b", "memory.high", "200\n");
+        assert_eq!(found("0::/a/b\n"), Some(200));
         assert_eq!(found("7:cpu,memory:/docker/x\n3:cpuacct:/a\n"), Some(100));
     }
 }

@@ -167,6 +167,7 @@ fn set(values: &mut Values, flag: &'static Flag, found: &Value) -> Result<(), Co
         (Kind::Int, _) => signed().map(|n| n.to_string()),
         (Kind::Uint, _) => number().and_then(|n| n.parse::<u64>().ok()).map(|n| n.to_string()),
         (Kind::Uint32, _) => number().and_then(|n| n.parse::<u32>().ok()).map(|n| n.to_string()),
+        (Kind::Memory, Value::Number(text)) => Some(text.clone()),
         (Kind::Duration, _) => signed().map(|n| format!("{n}ns")),
         (Kind::Texts, Value::List(items)) => return set_list(values, flag, items),
         (Kind::UniqueTexts, Value::List(items)) if is_list(flag) => {
@@ -185,6 +186,9 @@ fn set(values: &mut Values, flag: &'static Flag, found: &Value) -> Result<(), Co
     match flag.kind {
         Kind::Urls(_) | Kind::UniqueTexts if text.is_empty() => {}
         Kind::Gates => values.set(flag, &text)?,
+        Kind::Memory => values
+            .set(flag, &text)
+            .map_err(|why| format!("invalid value {text:?} for {}: {why}", flag.name))?,
         Kind::Urls("") => {
             let urls = Url::parse_list(&text).map_err(|why| {
                 let name = match flag.name {

@@ -14,6 +14,8 @@ pub enum Kind {
     Uint,
     /// Go `uint32`.
     Uint32,
+    /// Bytes of memory, with or without a unit, or a percentage.
+    Memory,
     Duration,
     Text,
     /// Comma-separated URLs; the text given here is also accepted.
@@ -302,7 +304,7 @@ const fn legacy(name: &'static str) -> Flag {
 }
 
 use Kind::{
-    Bool, Duration, Gates, Int, OneOf, SomeOf, Text, Texts, Uint, Uint32, UniqueTexts, Urls,
+    Bool, Duration, Gates, Int, Memory, OneOf, SomeOf, Text, Texts, Uint, Uint32, UniqueTexts, Urls,
 };
 
 /// Every flag of the server.
@@ -449,7 +451,7 @@ pub const FLAGS: &[Flag] = &[
 
     f(BEYOND, "client-cert-allowed-cn", Texts, "", W, "Common names of which a client certificate must have one; etcd has only the key for it."),
     f(BEYOND, "feature-gates", Gates, "", W, "What etcd switches so since 3.6 instead of by experimental flags, as Name=true,Name=false."),
-    f(BEYOND, "memory-limit", Uint, "0", W, "Bytes of memory for caches and for what clients ask all together; the keys come on top (0: half of what the control group or the machine has)."),
+    f(BEYOND, "memory-limit", Memory, "0", W, "Memory for caches, requests and responses together; the keys come on top. Bytes, a size (512Mi, 1.5GB), or a percentage of what the control group or the machine has (0: 50%)."),
     f(BEYOND, "etcd-version", Text, release::DEFAULT, W, "The release of etcd that this member is to others: 3.5.N, 3.6.N or 3.7.N, or 3.5, 3.6 or 3.7 for the newest known one. With a configuration file, too."),
 
     legacy("cluster-active-size"), legacy("cluster-remove-delay"), legacy("cluster-sync-interval"),

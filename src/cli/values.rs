@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::flags::{Flag, Kind, NOT_YET, find};
 use super::gates;
 use super::govalue;
+use crate::base::budget;
 use crate::base::release::Minor;
 use crate::base::url::{self, Url};
 
@@ -52,6 +53,7 @@ impl Values {
             }
             Kind::Int => govalue::signed(text)?.to_string(),
             Kind::Uint => govalue::unsigned(text)?.to_string(),
+            Kind::Memory => budget::parse_limit(text)?.to_string(),
             Kind::Uint32 => {
                 let wrong = |why: &str| format!("strconv.ParseUint: parsing {text:?}: {why}");
                 match govalue::unsigned(text) {

@@ -166,3 +166,12 @@ fn a_meeting_place_is_read_since_3_6() {
         assert!(format!("{refused:?}").contains(&why), "{refused:?}");
     }
 }
+
+#[test]
+fn memory_limit_is_a_number_or_a_size() {
+    for text in ["memory-limit: 536870912", "memory-limit: 512Mi"] {
+        assert_eq!(config(text.as_bytes()).unwrap().memory_limit, 512 << 20);
+    }
+    assert!(refused(b"memory-limit: much").contains("a size such as 512Mi"));
+    assert!(refused(b"memory-limit: 100M").contains("at least 134217728"));
+}
