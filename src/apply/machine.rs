@@ -116,6 +116,7 @@ impl Machine {
     pub fn open(backend: Arc<dyn Backend>, options: Options) -> Result<Self, BackendError> {
         let (mut store, leased) = Store::open(Arc::clone(&backend))?;
         store.set_row_bytes_max(options.memory.rows);
+        backend.set_quota(Quota::new(options.quota_bytes).bytes_or_zero());
         let persist = options.persist_checkpoints;
         let leases = LeaseTable::open(&*backend, options.min_ttl, persist, leased)?;
         let alarms = Alarms::open(&*backend)?;

@@ -22,6 +22,11 @@ impl Quota {
         cost == 0 || u64::try_from(self.bytes_max).map_or(true, |max| size_bytes + cost < max)
     }
 
+    /// The quota in bytes; 0 if there is none.
+    pub(super) fn bytes_or_zero(&self) -> u64 {
+        u64::try_from(self.bytes_max).unwrap_or(0)
+    }
+
     pub(super) fn reader(&self, reader: Reader) -> QuotaReader {
         QuotaReader { quota: *self, reader }
     }

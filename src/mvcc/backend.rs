@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 /// etcd's buckets; the byte is the prefix of their rows in the engine's one keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -59,6 +59,17 @@ pub struct BackendError(pub String);
 /// A visitor of rows that may fail.
 pub type TryVisit<'a> = dyn FnMut(&[u8], &Bytes) -> Result<ControlFlow<()>, BackendError> + 'a;
 
+/// Storage that a read snapshot keeps from being reused.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PinUsage {
+    pub bytes: u64,
+    /// The holder has to drop the snapshot.
+    pub is_over_limit: bool,
+}
+
+/// Measures a read snapshot's [`PinUsage`]. A call may ask the file system for its free space.
+pub type PinMeter = Arc<dyn Fn() -> PinUsage + Send + Sync>;
+
 /// Ordered rows in buckets.
 pub trait RowReader: Send + Sync + 'static {
     fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, BackendError>;
@@ -76,6 +87,10 @@ pub trait RowReader: Send + Sync + 'static {
         to: Option<&[u8]>,
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), BackendError>;
+    /// Measures what this reader pins from now on; nothing unless it is a snapshot on disk.
+    fn pin_meter(&self) -> PinMeter {
+        Arc::new(PinUsage::default)
+    }
     /// [`RowReader::scan`] with a visitor that may fail, which ends the scan.
     fn try_scan(
         &self,
@@ -133,6 +148,12 @@ pub trait Backend: RowReader {
     fn file_bytes(&self, estimate: u64) -> u64 {
         estimate
     }
+    /// Unused bytes that the file has only because read snapshots pinned pages.
+    fn pin_growth_bytes(&self) -> u64 {
+        0
+    }
+    /// Sets the space quota, from which the limit of a [`PinMeter`] follows; 0 for none.
+    fn set_quota(&self, _bytes: u64) {}
     /// Why it takes no batch and gives no row any more, if so.
     fn failure(&self) -> Option<BackendError> {
         None

@@ -8,8 +8,9 @@
 use super::bbolt::{PAGE_BYTES, Plan, WriteError, Writer};
 use super::engine::{Rows, View};
 use crate::mvcc::BUCKETS;
-use crate::mvcc::backend::BackendError;
+use crate::mvcc::backend::{BackendError, PinMeter, PinUsage, RowReader as _};
 use bytes::{BufMut as _, Bytes, BytesMut, buf};
+use std::sync::Arc;
 
 /// Rows of the first pass that one slice looks at.
 const SIZING_ROWS: usize = 65_536;
@@ -103,10 +104,15 @@ pub trait Image: Send + 'static {
     fn prepare(&mut self) -> Result<Option<u64>, String>;
     /// The next bytes, when it is ready: as many as asked for, fewer at the end, and then none.
     fn read(&mut self, bytes: usize) -> Result<Bytes, String>;
+    /// Measures the storage that the image pins. Its holder drops it when that is over the limit.
+    fn pin_meter(&self) -> PinMeter {
+        Arc::new(PinUsage::default)
+    }
 }
 
 pub struct StoreImage {
     txid: u64,
+    pin_meter: PinMeter,
     /// The first pass, until it has made the plan.
     sizing: Option<Pass<std::io::Sink>>,
     plan: Option<Plan>,
@@ -120,9 +126,10 @@ pub struct StoreImage {
 impl StoreImage {
     /// Begins with the first pass.
     pub fn new(view: View) -> StoreImage {
-        let txid = view.consistent_index();
+        let (txid, pin_meter) = (view.consistent_index(), view.pin_meter());
         let sizing = Some(Pass::new(view, Writer::planning()));
-        StoreImage { txid, sizing, plan: None, pass: None, rest: BytesMut::new(), left: 0 }
+        let rest = BytesMut::new();
+        StoreImage { txid, pin_meter, sizing, plan: None, pass: None, rest, left: 0 }
     }
 
     /// Looks at `rows` more rows of the first pass.
@@ -185,6 +192,10 @@ impl Image for StoreImage {
 
     fn read(&mut self, bytes: usize) -> Result<Bytes, String> {
         self.next(bytes).map_err(|error| error.to_string())
+    }
+
+    fn pin_meter(&self) -> PinMeter {
+        self.pin_meter.clone()
     }
 }
 

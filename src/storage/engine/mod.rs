@@ -10,6 +10,7 @@ mod lists;
 mod memtable;
 mod open;
 mod origin;
+mod pin_limit;
 mod saved;
 mod scrub;
 mod seen;
@@ -32,6 +33,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use fjall::{Database, Keyspace};
 use memtable::{Memtable, RowKey};
 use parking_lot::{Condvar, Mutex, RwLock};
+use pin_limit::PinCounters;
 use seen::Seen;
 use std::ops::ControlFlow;
 use std::panic::AssertUnwindSafe;
@@ -180,6 +182,7 @@ struct Inner {
     revisions: Keyspace,
     state: Keyspace,
     seen: Seen,
+    pins: PinCounters,
     /// Held to copy it, or to put another into its place; never across I/O or a caller's code.
     now: RwLock<Moment>,
     /// Held while a batch is added to the memtable, and while that is sealed. Taken before
@@ -317,6 +320,7 @@ impl Engine {
             revisions,
             state,
             seen,
+            pins: PinCounters::default(),
             now: RwLock::new(now),
             desk: Mutex::default(),
             work: Condvar::new(),
@@ -537,6 +541,7 @@ impl Backend for Engine {
                 memtable.put(now.number + 1, (bucket as u8, key), value);
             }
         }
+        shared.pins.record_submitted(bytes);
         let Batch { consistent_index, term, revision, size_bytes, .. } = batch;
         let mut now = shared.now.write();
         now.number += 1;
@@ -600,6 +605,15 @@ impl Backend for Engine {
         let now = self.shared.now.read();
         let Some(last_level) = &now.last_level else { return estimate };
         last_level.bytes() + estimate.saturating_sub(now.size_then)
+    }
+
+    fn pin_growth_bytes(&self) -> u64 {
+        let now = self.shared.now.read();
+        now.last_level.as_ref().map_or(0, |last_level| last_level.pins().growth_bytes())
+    }
+
+    fn set_quota(&self, bytes: u64) {
+        self.shared.pins.set_quota(bytes);
     }
 
     fn may_remove(&self) -> bool {

@@ -1,8 +1,8 @@
 //! The engine as of one moment, for whoever reads all of it at leisure.
 
 use super::last_level::{LastLevel, behind, own};
-use super::{Engine, Inner, Memtable, Moment, RowKey, ahead, row_key};
-use crate::mvcc::backend::{BackendError, Bucket, RowReader};
+use super::{Engine, Inner, Memtable, Moment, RowKey, ahead, pin_limit, row_key};
+use crate::mvcc::backend::{BackendError, Bucket, PinMeter, RowReader};
 use crate::storage::bbolt::Cursor;
 use bytes::Bytes;
 use fjall::Readable;
@@ -19,8 +19,8 @@ const PREFETCHED_MIN: usize = 16;
 /// stay in memory and on the disk for as long as the value, or rows of it, live.
 #[derive(Clone)]
 pub struct View {
-    shared: Arc<Inner>,
-    moment: Moment,
+    pub(super) shared: Arc<Inner>,
+    pub(super) moment: Moment,
 }
 
 impl std::fmt::Debug for View {
@@ -171,6 +171,10 @@ impl RowReader for View {
             }
         }
         Ok(rows)
+    }
+
+    fn pin_meter(&self) -> PinMeter {
+        pin_limit::meter(self)
     }
 
     fn scan(

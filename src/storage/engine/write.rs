@@ -149,6 +149,7 @@ impl Inner {
         }
         let sealed = Sealed::new(&mut self.now.write());
         desk.sealed_bytes = sealed.rows.bytes();
+        self.pins.record_sealed(&sealed.rows);
         Some(sealed)
     }
 

@@ -2,7 +2,7 @@
 
 use super::super::page::{HEADER_BYTES, Header, Kind, Meta, SUM_BYTES, seal};
 use super::super::tree::{Pages, Run};
-use super::pins::Pins;
+use super::pins::{PageChurn, Pins};
 use super::runs::Runs;
 use super::{Disk, GrowError};
 use std::collections::VecDeque;
@@ -38,6 +38,8 @@ pub(super) struct Space<D> {
     gathered: Vec<u8>,
     at: u64,
     written: u64,
+    /// `next` and `written` as of the last commit.
+    committed: (u64, u64),
 }
 
 impl<D: Disk> Space<D> {
@@ -58,6 +60,7 @@ impl<D: Disk> Space<D> {
             gathered: Vec::new(),
             at: 0,
             written: 0,
+            committed: (meta.pages, 0),
         }
     }
 
@@ -149,12 +152,25 @@ impl<D: Disk> Space<D> {
         Ok(self.disk.sync()?)
     }
 
+    /// Reports what the commit at hand has written and freed, and what pins have cost it.
+    fn report_to_pins(&mut self) {
+        let page_bytes = self.page_bytes as u64;
+        let (next, written) = std::mem::replace(&mut self.committed, (self.next, self.written));
+        let (written_bytes, freed_bytes) =
+            (self.written - written, self.freed.pages() * page_bytes);
+        let held: u64 = self.held.iter().map(|(_, runs)| runs.pages()).sum();
+        let growth_bytes = (self.next - next).min(held) * page_bytes;
+        let churn = PageChurn { written_bytes, freed_bytes };
+        self.pins.record_commit(churn, growth_bytes, (self.ready.pages() + held) * page_bytes);
+    }
+
     /// Makes the meta page in `slot` the newest, durably. What it names is durable.
     pub(super) fn commit(&mut self, slot: u64, meta: &Meta) -> Result<(), GrowError> {
         let page = meta.page(slot);
         self.written += page.len() as u64;
         self.disk.write_all_at(&page, slot * self.page_bytes as u64)?;
         self.disk.sync()?;
+        self.report_to_pins();
         // The meta page that reached what was waiting is gone.
         let waited = std::mem::replace(&mut self.waiting, std::mem::take(&mut self.freed));
         self.held.push_back((std::mem::replace(&mut self.txid, meta.txid), waited));

@@ -540,6 +540,7 @@ fn pages_that_somebody_reads_are_not_written() {
     };
     grower = change(grower, 700);
     let (pin, meta) = (pins.pin(grower.meta().txid), *grower.meta());
+    assert_eq!(pins.growth_bytes(), 0);
     let read =
         |file: Bytes| content(&Db::at(file.clone(), meta, file.len() as u64), Direction::Forward);
     let before = read(twin.file());
@@ -558,4 +559,8 @@ fn pages_that_somebody_reads_are_not_written() {
         grower = change(grower, 700);
     }
     assert_eq!(grower.pages(), pages);
+    assert!(pins.growth_bytes() > 700 * 500, "the pin has made the file longer");
+    // Rows that fill those pages count against the quota like any others.
+    change(grower, 20_000);
+    assert!(pins.growth_bytes() < 10 * 4096, "{}", pins.growth_bytes());
 }
