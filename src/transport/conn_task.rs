@@ -9,9 +9,12 @@
 //! connection write. Each side is polled when it was woken and not otherwise, and a wake between
 //! them costs no turn of the runtime.
 
+use super::reset::ResetSignal;
+use futures_util::FutureExt as _;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
+use std::cell::Cell;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,7 +24,38 @@ use std::task::{Context, Poll, Wake, Waker};
 /// Turns of connection and streams within one poll; then other tasks get the thread.
 const TURNS_PER_POLL: usize = 16;
 
-type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+tokio::task_local! {
+    /// Set while a stream is polled. hyper gives a service no other way to reach its stream.
+    static RESET: Cell<Option<ResetSignal>>;
+}
+
+/// Has the stream that is being polled dropped when `signal` completes, which resets it.
+pub(super) fn reset_stream_on(signal: ResetSignal) {
+    RESET.with(|reset| reset.set(Some(signal)));
+}
+
+/// One HTTP/2 stream, from its request to the end of its response.
+struct Task {
+    stream: Pin<Box<dyn Future<Output = ()> + Send>>,
+    reset: Option<ResetSignal>,
+}
+
+impl Future for Task {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let Task { stream, reset } = &mut *self;
+        let polled = RESET.sync_scope(Cell::new(reset.take()), || {
+            let polled = stream.as_mut().poll(cx);
+            *reset = RESET.with(Cell::take);
+            polled
+        });
+        match reset {
+            Some(reset) if polled.is_pending() => reset.poll_unpin(cx),
+            _ => polled,
+        }
+    }
+}
 
 /// Takes up the streams that a connection starts. Their number is bounded by the connection's
 /// `max_concurrent_streams`.
@@ -30,7 +64,7 @@ pub(super) struct StreamExecutor(Arc<Mutex<Vec<Task>>>);
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
     fn execute(&self, stream: F) {
-        self.0.lock().push(Box::pin(stream));
+        self.0.lock().push(Task { stream: Box::pin(stream), reset: None });
     }
 }
 

@@ -14,6 +14,7 @@ mod target;
 pub use target::LongQuery;
 
 use super::app::{App, PeerInfo};
+use super::reset::ResetSignal;
 use super::tls::Io;
 use axum::body::Body;
 use body::{Feed, Input};
@@ -151,6 +152,7 @@ pub(super) async fn serve<A, S, O>(
         match connection.answer(app, request, &asked, &stopping).await {
             Next::Request => connection.is_after_post = asked.method == Method::POST,
             Next::End { is_sending } => return connection.close(is_sending).await,
+            Next::Reset => return,
             Next::Other(response) => return connection.take_over(response).await,
         }
     }
@@ -163,6 +165,8 @@ enum Next {
     End {
         is_sending: bool,
     },
+    /// Nothing, and no orderly close: that of TLS would wait for the stalled client.
+    Reset,
     /// Another protocol.
     Other(TakeOver),
 }
@@ -250,8 +254,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection<S> {
                 None => feed.finish(input).await,
             };
         let goes_on = goes_on && !*stopping.borrow();
+        let reset = ResetSignal::of(response.extensions());
         let written = tokio::select! {
             biased;
+            () = reset => return Next::Reset,
             written = answer::write(output, asked, response, goes_on) => written,
             never = feed.run(input) => match never {},
         };

@@ -15,7 +15,7 @@ pub use bind::{Listener, bind, bind_with};
 
 use crate::base::files;
 use crate::transport::app::{App, PeerInfo};
-use crate::transport::conn_task::{ConnTask, StreamExecutor};
+use crate::transport::conn_task::{ConnTask, StreamExecutor, reset_stream_on};
 use crate::transport::edge_threads::{self, EdgeThreads};
 use crate::transport::http1;
 use crate::transport::tls::{ServerTls, TlsInfo};
@@ -318,7 +318,13 @@ async fn http2<A, S>(
         }
         request.extensions_mut().insert(info.clone());
         let app = app.clone();
-        async move { Ok::<_, Infallible>(app.call(request).await.map(Pieces::new)) }
+        async move {
+            let mut response = app.call(request).await;
+            if let Some(signal) = response.extensions_mut().remove() {
+                reset_stream_on(signal);
+            }
+            Ok::<_, Infallible>(response.map(Pieces::new))
+        }
     });
     let streams = StreamExecutor::default();
     let http = builder(&shared.options, streams.clone());
