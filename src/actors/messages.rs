@@ -59,6 +59,8 @@ pub enum AskTree {
         reply: oneshot::Sender<std::result::Result<Events, v2::Error>>,
     },
     Stats(oneshot::Sender<Stats>),
+    /// The tree as it is now, without counting a read.
+    Image(oneshot::Sender<Image>),
 }
 
 #[derive(Message)]

@@ -5,9 +5,8 @@ use crate::actors::handle::tree::{Events, Told};
 use crate::actors::messages::{AskTree, ToStore};
 use crate::apply::Reply;
 use crate::base::error::Error;
-use crate::base::threads;
 use crate::pb::etcdserverpb::Request;
-use crate::v2::{self, Event, Stats, Time, Watch};
+use crate::v2::{self, Event, Image, Stats, Time, Watch};
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -37,18 +36,20 @@ impl Core {
         }
     }
 
-    /// Looks at a node of this member's tree, with `recursive` at everything below.
-    pub async fn read_tree(&self, path: Bytes, recursive: bool) -> Told<Event> {
-        let asked = path.clone();
-        let ask = |reply| AskTree::Open { recursive, path: asked, reply };
-        let image = self.ask_tree(ask).await??;
-        let now = Time::of_day(self.clock.unix());
-        if !recursive {
-            return Ok(image.get(&path, false, now)?);
-        }
-        // There may be any number of nodes.
-        let listed = threads::blocking(move || image.get(&path, true, now));
-        Ok(listed.await.map_err(|_| Error::Stopped)??)
+    /// This member's tree, without counting a read.
+    pub async fn tree_image(&self) -> Told<Image> {
+        self.ask_tree(AskTree::Image).await
+    }
+
+    /// Counts a read of a node, and returns the tree to read it from.
+    pub async fn open_tree(&self, path: Bytes, recursive: bool) -> Told<Image> {
+        Ok(self.ask_tree(|reply| AskTree::Open { recursive, path, reply }).await??)
+    }
+
+    /// Reads a node of this member's tree, and its children.
+    pub async fn read_tree(&self, path: Bytes) -> Told<Event> {
+        let image = self.open_tree(path.clone(), false).await?;
+        Ok(image.get(&path, false, Time::of_day(self.clock.unix()))?)
     }
 
     /// Watches a node of this member's tree.

@@ -15,6 +15,7 @@ mod cluster;
 mod compact;
 pub mod describe;
 pub mod digest;
+pub mod estimate;
 mod kv;
 mod lease;
 mod machine;
@@ -34,7 +35,7 @@ pub use machine::{Machine, Options, Row};
 pub use payload::{Payload, is_key_value_write, payload};
 pub use precheck::{precheck_txn, reads_at_revision};
 pub use quota::{DEFAULT as QUOTA_BYTES_DEFAULT, QuotaReader};
-pub use readonly::{txn_readonly, weigh_txn};
+pub use readonly::txn_readonly;
 
 /// The answer to the one who proposed the entry. Headers hold the revision only; the edge fills in
 /// cluster, member and term.

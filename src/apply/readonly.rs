@@ -7,7 +7,6 @@ use crate::mvcc::counts::Tally;
 use crate::mvcc::{self, Reader};
 use crate::pb::etcdserverpb as rpc;
 use crate::pb::mvccpb::KeyValue;
-use bytes::Bytes;
 use prost::Message as _;
 use rpc::request_op::Request;
 use rpc::response_op::Response;
@@ -30,27 +29,6 @@ pub fn txn_readonly(reader: &Reader, request: &rpc::TxnRequest) -> Result<rpc::T
         }
     }
     outcome
-}
-
-/// Memory that the answer to a transaction takes, about, with what its compares read.
-pub fn weigh_txn(reader: &Reader, request: &rpc::TxnRequest) -> u64 {
-    let range = |key: &Bytes, range_end: &Bytes| {
-        let (key, range_end) = (key.clone(), range_end.clone());
-        reader.weigh(&rpc::RangeRequest { key, range_end, ..Default::default() }, true)
-    };
-    let branch = |ops: &[rpc::RequestOp]| -> u64 {
-        let each = ops.iter().map(|op| match &op.request {
-            Some(Request::RequestRange(asked)) => reader.weigh(asked, true),
-            Some(Request::RequestDeleteRange(asked)) if asked.prev_kv => {
-                range(&asked.key, &asked.range_end)
-            }
-            Some(Request::RequestTxn(nested)) => weigh_txn(reader, nested),
-            _ => 0,
-        });
-        each.sum()
-    };
-    let compares = request.compare.iter().map(|compare| range(&compare.key, &compare.range_end));
-    compares.max().unwrap_or(0).max(branch(&request.success)).max(branch(&request.failure))
 }
 
 /// The store as of one revision.

@@ -1,22 +1,21 @@
 //! Words that every layer shares: ids, errors, limits, time, URLs, the release.
 //! Uses: nothing
 
+pub mod backpressure;
 pub mod block;
 pub mod budget;
 pub mod cgroup;
 pub mod clock;
 pub mod error;
 pub mod failpoint;
-pub mod fair;
 pub mod files;
 #[cfg(test)]
 pub(crate) mod fuzz;
 pub mod gojson;
 pub mod govalue;
 pub mod ids;
-pub mod level;
-pub mod light;
 pub mod limits;
+pub mod pacer;
 pub mod pinned;
 #[cfg(test)]
 pub(crate) mod random;

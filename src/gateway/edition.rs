@@ -74,6 +74,14 @@ impl Edition {
         }
     }
 
+    /// How [`Edition::writes`] escapes strings.
+    pub fn escapes(self) -> json::Push {
+        match self {
+            Edition::First => gojson::push_string,
+            Edition::Second => gojson::push_plain_string,
+        }
+    }
+
     /// Whether nothing behind a request that cannot be read matters: a stream of which that is the
     /// first is one without requests.
     pub fn ends_at_unfit(self) -> bool {

@@ -3,11 +3,10 @@
 use super::edition::Edition;
 use super::json::{Scanned, Scanner};
 use super::schema::Message;
-use crate::grpc::Services;
-use crate::grpc::Share;
 use crate::grpc::messages::Sent;
 use crate::grpc::status;
 use crate::grpc::wire::{PREFIX_BYTES, prefix, read_prefix};
+use crate::transport::reset::ResetSignal;
 use axum::body::{Body, BodyDataStream};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
@@ -140,11 +139,6 @@ impl Requests {
     }
 }
 
-/// Messages above this ask for the memory that they take. They come in pieces, after their length.
-const LARGE_BYTES: usize = 256 * 1024;
-/// What a message takes for each of its bytes: as it is, and as JSON with its base64.
-const MEMORY_PER_BYTE: u64 = 3;
-
 /// A message without fields.
 pub const EMPTY: Bytes = Bytes::from_static(&[0; PREFIX_BYTES]);
 
@@ -154,50 +148,61 @@ pub struct Answers {
     sent: Sent,
     /// What has come and is not a whole message yet.
     rest: BytesMut,
-    services: Services,
-    /// The memory that the newest message takes, as it is and in JSON.
-    held: Share,
+    /// Completes when admission control resets the response.
+    pub reset: ResetSignal,
 }
 
 impl Answers {
-    pub fn new(response: http::Response<Sent>, services: Services) -> Answers {
+    pub fn new(response: http::Response<Sent>) -> Answers {
         let (head, sent) = response.into_parts();
-        let failed = ended(&head.headers).err();
-        Answers { failed, sent, rest: BytesMut::new(), services, held: Share::default() }
-    }
-
-    /// The memory that the newest message takes.
-    pub fn held(&mut self) -> Share {
-        std::mem::take(&mut self.held)
+        let (failed, reset) = (ended(&head.headers).err(), ResetSignal::of(&head.extensions));
+        Answers { failed, sent, rest: BytesMut::new(), reset }
     }
 
     /// The next one as protobuf; `None` when the call has succeeded.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        if let Some(status) = self.failed.take() {
-            return Err(status);
-        }
         loop {
             if let Some(message) = split(&mut self.rest) {
                 return Ok(Some(message));
             }
-            let missing = missing(&self.rest);
-            if missing > LARGE_BYTES {
-                let bytes = MEMORY_PER_BYTE * missing as u64;
-                self.held = self.services.take_memory(bytes).await?;
-                self.rest.reserve(missing);
+            if !self.receive().await? {
+                return Ok(None);
             }
-            let Some(frame) = self.sent.frame().await else { return Ok(None) };
-            match frame?.into_data() {
-                // Messages mostly come whole.
-                Ok(data) if self.rest.is_empty() => self.rest = data.into(),
-                Ok(data) => self.rest.extend_from_slice(&data),
-                Err(frame) => {
-                    if let Ok(trailers) = frame.into_trailers() {
-                        ended(&trailers)?;
-                    }
+        }
+    }
+
+    /// Waits for the length of the next message. If that is above `bytes`, returns it, and the
+    /// message is to be taken by [`Answers::next_chunk`].
+    pub async fn begin_if_above(&mut self, bytes: usize) -> Result<Option<usize>, Status> {
+        while self.rest.len() < PREFIX_BYTES && self.receive().await? {}
+        let length = read_prefix(&self.rest).map(|(_compressed, length)| length);
+        Ok(length.filter(|length| *length > bytes).inspect(|_| self.rest.advance(PREFIX_BYTES)))
+    }
+
+    /// The bytes that come next, whatever message they belong to; `None` when the call has
+    /// succeeded.
+    pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, Status> {
+        while self.rest.is_empty() && self.receive().await? {}
+        Ok(Some(std::mem::take(&mut self.rest).freeze()).filter(|chunk| !chunk.is_empty()))
+    }
+
+    /// Takes one frame of the response; false at its end.
+    async fn receive(&mut self) -> Result<bool, Status> {
+        if let Some(status) = self.failed.take() {
+            return Err(status);
+        }
+        let Some(frame) = self.sent.frame().await else { return Ok(false) };
+        match frame?.into_data() {
+            // Messages mostly come whole.
+            Ok(data) if self.rest.is_empty() => self.rest = data.into(),
+            Ok(data) => self.rest.extend_from_slice(&data),
+            Err(frame) => {
+                if let Ok(trailers) = frame.into_trailers() {
+                    ended(&trailers)?;
                 }
             }
         }
+        Ok(true)
     }
 }
 
@@ -206,14 +211,6 @@ fn ended(headers: &HeaderMap) -> Result<(), Status> {
     match Status::from_header_map(headers) {
         Some(status) if status.code() != Code::Ok => Err(status),
         _ => Ok(()),
-    }
-}
-
-/// Bytes that a message lacks of which nothing but its length has come, if it is that far.
-fn missing(rest: &[u8]) -> usize {
-    match read_prefix(rest) {
-        Some((_compressed, length)) if rest.len() == PREFIX_BYTES => length,
-        _ => 0,
     }
 }
 

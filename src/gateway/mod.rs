@@ -21,7 +21,7 @@ use crate::base::error::Error;
 use crate::base::release;
 use crate::base::threads;
 use crate::grpc::Services;
-use crate::grpc::Share;
+use crate::grpc::admission::CHUNK_BYTES;
 use crate::http::paths::{detour, sent_to};
 use crate::http::text::decode;
 use crate::transport::answer::{failure, typed};
@@ -39,13 +39,11 @@ use edition::{Edition, Write};
 use frames::{Answers, Requests, Unread};
 use futures_util::{StreamExt, stream};
 use headers::Said;
-use http_body::{Body as HttpBody, Frame, SizeHint};
-use http_body_util::Full;
+use json::Transcoder;
 use schema::Route;
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
@@ -137,14 +135,38 @@ impl Gateway {
         let message = self.only(route, body).await?;
         let _place = self.place(&said).await?;
         let mut answers = self.begin(route, said.metadata()?, message.into()).await;
-        let message = answers.next().await?.unwrap_or_default();
-        // The verdict comes behind the answer.
-        answers.next().await?;
-        let text = as_json(route, self.edition.writes(), message).await?;
-        let body = Body::new(Held { text: text.into(), _held: answers.held() });
-        let mut response = typed(StatusCode::OK, JSON, body);
+        let mut response = match answers.begin_if_above(CHUNK_BYTES as usize).await? {
+            Some(length) => self.transcoded(route, length, answers),
+            None => {
+                let message = answers.next().await?.unwrap_or_default();
+                // The verdict comes behind the answer.
+                answers.next().await?;
+                typed(StatusCode::OK, JSON, as_json(route, self.edition.writes(), message).await?)
+            }
+        };
         pass_on_kind(&mut response);
         Ok(response)
+    }
+
+    /// The response for a large message, written as the client takes it. The gRPC response then
+    /// moves at the client's pace, so that its permit covers this one too.
+    fn transcoded(&self, route: &Route, length: usize, answers: Answers) -> Response<Body> {
+        let (reset, mut text) = (answers.reset.clone(), String::new());
+        let transcoder = Transcoder::begin(route.output, length, self.edition.escapes(), &mut text);
+        let state = (answers, transcoder, text);
+        let chunks = stream::try_unfold(state, async |(mut answers, mut transcoder, mut text)| {
+            // An error cuts the body off, so that nobody takes it for a whole one.
+            let Some(chunk) = answers.next_chunk().await? else {
+                return if transcoder.is_done() { Ok(None) } else { Err(malformed()) };
+            };
+            // Base64 takes a third more, names some.
+            text.reserve(chunk.len() * 2);
+            transcoder.feed(&chunk, &mut text).map_err(|json::Malformed| malformed())?;
+            Ok(Some((text, (answers, transcoder, String::new()))))
+        });
+        let mut response = typed(StatusCode::OK, JSON, Body::from_stream(chunks));
+        response.extensions_mut().insert(reset);
+        response
     }
 
     async fn stream(
@@ -159,7 +181,7 @@ impl Gateway {
             opened = self.open(route, headers, body) => opened?,
             status = &mut end => return Err(status),
         };
-        let edition = self.edition;
+        let (edition, reset) = (self.edition, answers.reset.clone());
         let mut lines = Lines { answers, route, edition, end, ended: false, _place: place };
         let first = lines.next().await;
         let is_untyped = first.is_none() && !edition.types_nothing();
@@ -168,6 +190,7 @@ impl Gateway {
         let more = stream::unfold(lines, async |mut lines| Some((lines.next().await?, lines)));
         let all = stream::iter(first).chain(more).map(|line| Ok::<_, Infallible>(line.text));
         let mut response = typed(status, JSON, Body::from_stream(all));
+        response.extensions_mut().insert(reset);
         if has_answer {
             pass_on_kind(&mut response);
         }
@@ -233,33 +256,7 @@ impl Gateway {
         *request.method_mut() = Method::POST;
         *request.uri_mut() = Uri::from_static(route.method);
         *request.headers_mut() = metadata;
-        Answers::new(self.services.call(request).await, self.services.clone())
-    }
-}
-
-/// A body, and the memory that it takes.
-struct Held {
-    text: Full<Bytes>,
-    _held: Share,
-}
-
-impl HttpBody for Held {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        Pin::new(&mut self.text).poll_frame(cx)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.text.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.text.size_hint()
+        Answers::new(self.services.call(request).await)
     }
 }
 
@@ -363,7 +360,11 @@ async fn as_json(route: &'static Route, writes: Write, message: Bytes) -> Result
     } else {
         write()
     };
-    written.map_err(|json::Malformed| Status::internal("an answer that is not of its kind"))
+    written.map_err(|json::Malformed| malformed())
+}
+
+fn malformed() -> Status {
+    Status::internal("an answer that is not of its kind")
 }
 
 /// Adds the header of the gRPC answer that etcd passes on. A call that fails at once has none.

@@ -5,6 +5,7 @@
 use super::Gateway;
 use crate::transport::answer::failure;
 use crate::transport::http1::{TakeOver, Taken};
+use crate::transport::reset::ResetSignal;
 use crate::transport::tls::Io;
 use axum::body::Body;
 use axum::http::header::{
@@ -15,13 +16,15 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use futures_util::{SinkExt, StreamExt};
+use futures_util::{Sink, SinkExt, StreamExt};
 use sha1::{Digest as _, Sha1};
 use std::convert::Infallible;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{Message, Role, WebSocketConfig};
 
 const VERSION: HeaderValue = HeaderValue::from_static("13");
@@ -133,18 +136,55 @@ async fn converse(
         *request.method_mut() = Method::POST;
         request.headers_mut().extend(caller.map(|caller| (AUTHORIZATION, caller)));
         let answer = gateway.answer(path, request).await;
-        let mut pieces = answer.into_body().into_data_stream();
-        while let Some(Ok(piece)) = pieces.next().await {
-            for line in piece.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
-                let line = String::from_utf8_lossy(line).into_owned();
-                if to_client.send(Message::text(line)).await.is_err() {
-                    return;
-                }
-            }
+        tokio::select! {
+            () = ResetSignal::of(answer.extensions()) => {}
+            _ = send_lines(answer.into_body(), &mut to_client) => {}
         }
     };
     tokio::select! {
         () = asking => {}
         () = answering => {}
+    }
+}
+
+/// Sends each line of a body as one message, in fragments if it spans several chunks. Returns
+/// `None` if the body or the connection fails.
+async fn send_lines(body: Body, to_client: &mut (impl Sink<Message> + Unpin)) -> Option<()> {
+    let mut is_open = false;
+    let mut send = async |text: Bytes, is_final: bool| {
+        if text.is_empty() && !is_open {
+            return Some(());
+        }
+        let kind = if is_open { Data::Continue } else { Data::Text };
+        is_open = !is_final;
+        let frame = Frame::message(text, OpCode::Data(kind), is_final);
+        to_client.send(Message::Frame(frame)).await.ok()
+    };
+    let mut chunks = body.into_data_stream();
+    while let Some(chunk) = chunks.next().await {
+        let mut chunk = chunk.ok()?;
+        while let Some(end) = chunk.iter().position(|byte| *byte == b'\n') {
+            send(chunk.split_to(end + 1).slice(..end), true).await?;
+        }
+        send(chunk, http_body::Body::is_end_stream(&chunks)).await?;
+    }
+    send(Bytes::new(), true).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn line_that_spans_chunks_is_one_message() {
+        let (server, client) = tokio::io::duplex(1024);
+        let mut server = WebSocketStream::from_raw_socket(server, Role::Server, None).await;
+        let client = WebSocketStream::from_raw_socket(client, Role::Client, None).await;
+        let chunks = ["a\n\nb", "", "c\nd", "e"].map(Ok::<_, Infallible>);
+        let body = Body::from_stream(futures_util::stream::iter(chunks));
+        send_lines(body, &mut server).await.unwrap();
+        send_lines(Body::from("whole"), &mut server).await.unwrap();
+        let texts = client.take(4).map(|message| message.unwrap().to_string());
+        assert_eq!(texts.collect::<Vec<_>>().await, ["a", "bc", "de", "whole"]);
     }
 }

@@ -7,13 +7,11 @@ use super::edge::Edge;
 use crate::actors::handle::AuthHandle;
 use crate::actors::handle::auth::{Credentials, Identity};
 use crate::apply::{self, Reply};
-use crate::auth::{AuthState, Caller};
+use crate::auth::{Access, Caller};
 use crate::base::error::{Error, Result as Answer};
 use crate::pb::etcdserverpb as rpc;
-use crate::transport::app::PeerInfo;
 use futures_util::future::Either;
-use std::sync::Arc;
-use tonic::{Request, Status};
+use tonic::Status;
 
 impl Edge {
     /// Who decides, while authentication is on.
@@ -27,16 +25,6 @@ impl Edge {
             None => Ok(None),
             Some(authority) => authority.identify(credentials).await,
         }
-    }
-
-    /// Whose share a call takes: its user's, or else that of the name in its certificate.
-    pub(super) fn caller_name<T>(&self, call: &Request<T>) -> Option<Arc<str>> {
-        // A token that is no good is refused where permissions are looked at.
-        let user = |authority: &AuthHandle| {
-            authority.name_in(call.extensions().get::<Credentials>()?.token.as_ref()?)
-        };
-        let certified = || call.extensions().get::<PeerInfo>()?.common_name.clone();
-        self.authority().and_then(user).or_else(certified)
     }
 
     /// Refuses a call that does not say who makes it.
@@ -55,23 +43,27 @@ impl Edge {
         authority.view.state().permit_admin(&caller)
     }
 
-    /// Reads in the name of a caller: checks, reads, and makes sure that the check still holds
-    /// (etcd v3.5.17 `v3_server.go` doSerialize).
-    pub async fn read_as<T>(
+    /// Rejects a caller who may not read this range, and returns who the caller is.
+    pub async fn permit_range(
         &self,
         credentials: &Credentials,
-        check: impl FnOnce(&AuthHandle, &AuthState, &Caller<'_>) -> Answer<()>,
-        read: impl Future<Output = Result<T, Status>>,
-    ) -> Result<T, Status> {
-        let Some(authority) = self.authority() else { return read.await };
+        range: &rpc::RangeRequest,
+    ) -> Answer<Option<Identity>> {
+        let Some(authority) = self.authority() else { return Ok(None) };
         let identity = authority.identify(credentials).await?;
         let caller = identity.as_ref().map_or(Caller::default(), Identity::caller);
-        check(authority, &authority.view.state(), &caller)?;
-        let answer = read.await?;
-        if caller.revision != 0 && caller.revision != authority.view.revision() {
-            return Err(Error::AuthOldRevision.into());
+        authority.view.state().permit(&caller, Access::Read, &range.key, &range.range_end)?;
+        Ok(identity)
+    }
+
+    /// Rejects the result of a read if users or roles have changed since its caller was permitted
+    /// (etcd v3.5.17 `v3_server.go` doSerialize).
+    pub fn require_unchanged_auth(&self, identity: &Option<Identity>) -> Answer<()> {
+        let Some((identity, core)) = identity.as_ref().zip(self.node.core()) else { return Ok(()) };
+        if identity.revision != 0 && identity.revision != core.auth.view.revision() {
+            return Err(Error::AuthOldRevision);
         }
-        Ok(answer)
+        Ok(())
     }
 
     /// Refuses a transaction that its caller may not have done, or that is no longer taken, where
@@ -90,7 +82,6 @@ impl Edge {
         if self.is_full() && apply::txn_cost(txn) > 0 {
             return Err(Error::NoSpace);
         }
-        Box::pin(self.precheck_txn(credentials, txn)).await?;
         match self.may_txn(credentials, txn).await {
             Ok(identity) => Ok(identity),
             Err(_) => {
@@ -103,12 +94,7 @@ impl Edge {
 
     /// Refuses a put under the NOSPACE alarm as apply would, but before it takes room in the log of
     /// a member whose disk is full.
-    pub(super) async fn refuse_if_full(
-        &self,
-        credentials: &Credentials,
-        put: rpc::PutRequest,
-    ) -> Answer<()> {
-        self.identify(credentials).await?;
+    pub(super) async fn refuse_if_full(&self, put: rpc::PutRequest) -> Answer<()> {
         self.check_size(&rpc::InternalRaftRequest { put: Some(put), ..Default::default() })?;
         // What is known here may be old; a refusal must not be.
         self.node.linearizable_read_notify().await?;
@@ -117,6 +103,7 @@ impl Edge {
         if kinds.max() == Some(rpc::AlarmType::Nospace) { Err(Error::NoSpace) } else { Ok(()) }
     }
 
+    /// Rejects a caller who lacks a permission for this transaction, and returns who the caller is.
     pub(super) async fn may_txn(
         &self,
         credentials: &Credentials,

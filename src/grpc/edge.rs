@@ -1,10 +1,9 @@
 //! What every service shares: the node, the reader, the options and the response headers.
 
-use super::budget::Budget;
+use super::admission::Admission;
 use super::observer::Observer;
 use super::traces::Tracer;
 use super::validate;
-use super::writing::WriteShares;
 use crate::actors::handle::NodeHandle;
 use crate::apply::{self, QuotaReader, Reply};
 use crate::base::clock::{Clock as _, SystemClock};
@@ -50,8 +49,8 @@ impl Reads {
 pub struct GrpcOptions {
     /// Largest raft request in bytes; a received message may be `GRPC_OVERHEAD_BYTES` larger.
     pub max_request_bytes: usize,
-    /// Bytes of memory for what clients ask, all together.
-    pub memory: u64,
+    /// The gate for requests, shared with the v2 API.
+    pub admission: Arc<Admission>,
     /// Operations one transaction may hold.
     pub max_txn_ops: usize,
     /// How long an election may take; after three of them without a leader, streams that require
@@ -77,16 +76,16 @@ pub struct Edge {
     pub reads: Arc<Reads>,
     /// The caller's choices.
     pub options: GrpcOptions,
-    /// Memory for what clients ask.
-    pub memory: Arc<Budget>,
-    pub(super) write_shares: WriteShares,
 }
 
 impl Edge {
     /// Joins the parts.
     pub fn new(node: NodeHandle, reads: Arc<Reads>, options: GrpcOptions) -> Self {
-        let memory = Arc::new(Budget::new(options.memory));
-        Self { node, reads, options, memory, write_shares: WriteShares::new() }
+        Self { node, reads, options }
+    }
+
+    pub fn admission(&self) -> &Arc<Admission> {
+        &self.options.admission
     }
 
     /// Largest message a client may send.

@@ -1,19 +1,19 @@
-//! The KV service.
+//! The KV service. Each handler validates, authenticates, is admitted, executes and responds.
+//! Validation comes first because clients see etcd's errors in that order.
 
-use super::budget::Share;
+use super::admission::{CHUNK_BYTES, Flow, Permit};
 use super::edge::{Edge, unexpected};
-use super::listing::PIECE_BYTES;
-use super::reading::{SlowRead, timed};
-use super::{listing, range_stream, validate, who, wire, writing};
-use crate::actors::handle::AuthHandle;
-use crate::apply::{self, Reply, describe};
-use crate::auth::{Access, AuthState, Caller};
+use super::slow_read::{SlowRead, timed};
+use super::{listing, range_stream, validate, who, wire};
+use crate::actors::handle::auth::{Credentials, Identity};
+use crate::apply::{self, Reply, describe, estimate};
 use crate::base::error::{Error, Result};
-use crate::base::fair::Party;
-use crate::mvcc::{Listed, Reader, pieces_memory};
+use crate::mvcc::{Listed, RangeDelivery, ReadCost, Reader};
 use crate::pb::etcdserverpb as rpc;
+use crate::transport::app::PeerInfo;
 use futures_util::Stream;
 use prost::Message as _;
+use rpc::request_op::Request as Op;
 use std::pin::Pin;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
@@ -21,133 +21,24 @@ use tonic::{Request, Response, Status};
 /// KV over the node and the reader.
 pub struct Service(pub Arc<Edge>);
 
-impl Service {
-    fn party_of(&self, call: &Request<rpc::RangeRequest>) -> Option<Party> {
-        let range = call.get_ref();
-        self.0.party(call, self.0.is_heavy(range).then_some(&range.key))
+/// What the head of a call says about its client.
+struct Client {
+    credentials: Credentials,
+    peer: Option<PeerInfo>,
+    /// The response is to be compressed.
+    wants_gzip: bool,
+}
+
+impl Client {
+    fn split<T>(mut request: Request<T>) -> (Client, T) {
+        let (credentials, wants_gzip) =
+            (who::calls(&request), wire::compresses(request.metadata()));
+        let peer = request.extensions_mut().remove();
+        (Client { credentials, peer, wants_gzip }, request.into_inner())
     }
 
-    /// The answer to a range, by one of the reader's ways, and the memory that it takes: room for
-    /// all of it if it will be there as a whole.
-    async fn list(
-        &self,
-        request: Request<rpc::RangeRequest>,
-        is_whole: bool,
-        list: fn(&Reader, &rpc::RangeRequest) -> Result<Listed>,
-    ) -> std::result::Result<(Listed, Share), Status> {
-        let credentials = who::calls(&request);
-        let party = self.party_of(&request);
-        let request = request.into_inner();
-        if self.0.node.raft_status().is_learner && !request.serializable {
-            return Err(Error::NotSupportedForLearner.into());
-        }
-        validate::range(&request)?;
-        let slow = SlowRead::begin(self.0.options.slow_read);
-        if !request.serializable {
-            self.0.node.linearizable_read_notify().await?;
-        }
-        let request = Arc::new(request);
-        let asked = request.clone();
-        let weighed = request.clone();
-        let weigh =
-            move |reader: &Reader| reader.weigh(&weighed, is_whole) + pieces_memory(PIECE_BYTES);
-        let read = self.0.read(party, weigh, move |reader| timed(|| list(reader, &asked)));
-        let check = |_: &AuthHandle, auth: &AuthState, caller: &Caller<'_>| {
-            auth.permit(caller, Access::Read, &request.key, &request.range_end)
-        };
-        let answer = self.0.read_as(&credentials, check, read).await;
-        slow.end(
-            ("Range", "read-only range "),
-            || describe::range(&request),
-            &answer,
-            |(response, _)| {
-                let (rows, size) = match response {
-                    Listed::Whole(response) => (response.kvs.len(), response.encoded_len() as u64),
-                    Listed::Long(listing) => (listing.len(), listing.bytes()),
-                };
-                format!("range_response_count:{rows} size:{size}")
-            },
-        );
-        let (mut listed, held) = answer?;
-        if let Listed::Whole(response) = &mut listed {
-            self.0.fill(&mut response.header);
-        }
-        Ok((listed, held))
-    }
-
-    /// The answer to a range, all of it.
-    pub(super) async fn whole_range(
-        &self,
-        request: Request<rpc::RangeRequest>,
-    ) -> std::result::Result<rpc::RangeResponse, Status> {
-        let read = |reader: &Reader, asked: &_| reader.range(asked).map(Listed::Whole);
-        match self.list(request, true, read).await? {
-            (Listed::Whole(response), _) => Ok(response),
-            (Listed::Long(_), _) => unreachable!("it was read as a whole"),
-        }
-    }
-
-    /// The answer to a transaction, and the memory that it takes.
-    pub(super) async fn whole_txn(
-        &self,
-        request: Request<rpc::TxnRequest>,
-    ) -> std::result::Result<(rpc::TxnResponse, Share), Status> {
-        let credentials = who::calls(&request);
-        let party = self.0.party(&request, self.0.heavy_key(request.get_ref()));
-        let cost = apply::txn_cost(request.get_ref());
-        let _turn = match writing::written_key(request.get_ref()) {
-            Some(key) => self.0.turn(&request, key, cost).await,
-            None => None,
-        };
-        let request = request.into_inner();
-        self.0.check_quota(cost).await?;
-        validate::txn(&request, self.0.options.max_txn_ops)?;
-        let _held = self.0.take_memory_to_write(cost).await?;
-        let (mut response, held) = if validate::is_readonly(&request) {
-            let slow = SlowRead::begin(self.0.options.slow_read);
-            if !validate::is_serializable(&request) {
-                self.0.node.linearizable_read_notify().await?;
-            }
-            let request = Arc::new(request);
-            let asked = request.clone();
-            let weighed = request.clone();
-            let weigh = move |reader: &Reader| apply::weigh_txn(reader, &weighed);
-            let read = self.0.read(party, weigh, move |reader| apply::txn_readonly(reader, &asked));
-            let check = |authority: &AuthHandle, auth: &AuthState, caller: &Caller<'_>| {
-                apply::permit_txn(auth, &authority.leases, caller, &request)
-            };
-            let answer = self.0.read_as(&credentials, check, read).await;
-            slow.end(
-                ("ReadonlyTxn", "read-only txn "),
-                || describe::txn(&request),
-                &answer,
-                |(response, _)| {
-                    format!(
-                        "responses:{} size:{}",
-                        response.responses.len(),
-                        response.encoded_len()
-                    )
-                },
-            );
-            answer?
-        } else {
-            let request =
-                Box::new(rpc::InternalRaftRequest { txn: Some(request), ..Default::default() });
-            let identity = self.0.permit_txn(&credentials, &request).await?;
-            let held = match (&request.txn, party) {
-                (Some(txn), Some(party)) => {
-                    let txn = txn.clone();
-                    self.0.weigh(party, move |reader| apply::weigh_txn(reader, &txn)).await?
-                }
-                _ => Share::default(),
-            };
-            match self.0.propose_by(identity, *request).await? {
-                Reply::Txn(response) => (response, held),
-                other => return Err(unexpected(&other)),
-            }
-        };
-        self.0.fill(&mut response.header);
-        Ok((response, held))
+    fn flow(&self, identity: &Option<Identity>, key: &[u8]) -> Flow {
+        Flow::new(identity.as_ref().map(|identity| &identity.name), self.peer.as_ref(), key)
     }
 }
 
@@ -157,16 +48,20 @@ impl rpc::kv_server::Kv for Service {
         &self,
         request: Request<rpc::RangeRequest>,
     ) -> std::result::Result<Response<rpc::RangeResponse>, Status> {
-        let is_compressed = wire::compresses(request.metadata());
-        match self.list(request, is_compressed, Reader::list).await? {
-            (Listed::Whole(response), held) => listing::whole(response, held, is_compressed),
-            (Listed::Long(listing), held) => {
-                // For rows that are longer than a piece usually is.
-                let more = listing.memory(PIECE_BYTES) - pieces_memory(PIECE_BYTES);
-                let held = held.with(self.0.take_memory(more).await?);
+        let (client, request) = Client::split(request);
+        // The length of a compressed message precedes it, so all of it is in memory.
+        let delivery = match client.wants_gzip {
+            true => RangeDelivery::Buffered,
+            false => RangeDelivery::Streamed { chunk_bytes: CHUNK_BYTES },
+        };
+        match self.read_range(&client, request, delivery, Reader::list).await? {
+            (Listed::Whole(response), permit) => {
+                listing::whole(response, permit, client.wants_gzip)
+            }
+            (Listed::Long(listing), permit) => {
                 let mut response = listing.response().clone();
                 self.0.fill(&mut response.header);
-                listing::listed(response, listing, held, is_compressed)
+                listing::listed(response, listing, permit, client.wants_gzip)
             }
         }
     }
@@ -178,103 +73,89 @@ impl rpc::kv_server::Kv for Service {
         &self,
         request: Request<rpc::RangeRequest>,
     ) -> std::result::Result<Response<Self::RangeStreamStream>, Status> {
-        let credentials = who::calls(&request);
-        let party = self.party_of(&request);
-        let request = request.into_inner();
+        let (client, request) = Client::split(request);
         validate::range_stream(&request)?;
         if !request.serializable {
             self.0.node.linearizable_read_notify().await?;
         }
+        let identity = self.0.permit_range(&client.credentials, &request).await?;
+
         // Chunks are to be as large as a request may be (etcd v3.7.4 `v3_server.go` rangeStream).
-        let bytes = self.0.options.max_request_bytes as u64;
-        let request = Arc::new(request);
-        let asked = request.clone();
-        let is_sorted = validate::is_sorted(&request);
-        let weighed = request.clone();
-        let weigh = move |reader: &Reader| reader.weigh(&weighed, is_sorted);
-        let read = self.0.read(party, weigh, move |reader| {
-            timed(|| {
-                if is_sorted {
-                    return Ok(((reader.range(&asked)?, true), None));
-                }
-                let mut chunks = reader.chunks(&asked)?;
-                let first = chunks.next(bytes).map_err(|_| Error::Corrupt)?;
-                Ok((first, Some(chunks)))
-            })
-        });
-        let check = |_: &AuthHandle, auth: &AuthState, caller: &Caller<'_>| {
-            auth.permit(caller, Access::Read, &request.key, &request.range_end)
-        };
-        let ((first, chunks), mut held) = self.0.read_as(&credentials, check, read).await?;
-        let (_, is_last) = first;
-        if !is_last {
-            held = held.with(self.0.take_memory(range_stream::MEMORY_PER_CHUNK * bytes).await?);
-        }
-        let messages = range_stream::messages(self.0.clone(), first, chunks, bytes, held);
-        Ok(Response::new(Box::pin(messages)))
+        let chunk_bytes = self.0.options.max_request_bytes as u64;
+        let flow = client.flow(&identity, &request.key);
+        let delivery = RangeDelivery::Streamed { chunk_bytes };
+        let mut cost = self.estimate_range(&flow, &request, delivery).await?;
+        // Never small: even a short stream pins storage between its messages.
+        cost.memory_bytes = cost.memory_bytes.max(CHUNK_BYTES + 1);
+        let permit = self.0.admission().admit_read(flow, cost).await?;
+
+        let reader = self.0.reads.reader.clone();
+        let begin = move || timed(|| range_stream::begin(&reader, &request, chunk_bytes));
+        let (first, rest) = permit.read(begin).await??;
+        self.0.require_unchanged_auth(&identity)?;
+
+        let messages = range_stream::messages(self.0.clone(), first, rest, chunk_bytes, &permit);
+        let mut response = Response::new(Box::pin(messages) as Self::RangeStreamStream);
+        response.extensions_mut().insert(permit);
+        Ok(response)
     }
 
     async fn put(
         &self,
         request: Request<rpc::PutRequest>,
     ) -> std::result::Result<Response<rpc::PutResponse>, Status> {
-        let credentials = who::calls(&request);
-        let cost = apply::put_cost(request.get_ref());
-        let _turn = self.0.turn(&request, &request.get_ref().key, cost).await;
-        let request = request.into_inner();
-        self.0.check_quota(cost).await?;
+        let (client, request) = Client::split(request);
+        let bytes = apply::put_cost(&request);
+        self.0.check_quota(bytes).await?;
         validate::put(&request)?;
-        let _held = self.0.take_memory_to_write(cost).await?;
+        let identity = self.0.identify(&client.credentials).await?;
         if self.0.is_full() {
-            Box::pin(self.0.refuse_if_full(&credentials, request.clone())).await?;
+            Box::pin(self.0.refuse_if_full(request.clone())).await?;
         }
-        let request = rpc::InternalRaftRequest { put: Some(request), ..Default::default() };
-        match self.0.propose_as(&credentials, request).await? {
-            Reply::Put(mut response) => {
-                self.0.fill(&mut response.header);
-                Ok(Response::new(response))
-            }
-            other => Err(unexpected(&other)),
-        }
+
+        let flow = client.flow(&identity, &request.key);
+        let previous = estimate::put(&self.0.reads.reader, &request, u64::MAX).unwrap_or_default();
+        let permit = self.0.admission().admit_write(flow, bytes, previous).await?;
+
+        let entry = rpc::InternalRaftRequest { put: Some(request), ..Default::default() };
+        let mut response = match self.0.propose_by(identity, entry).await? {
+            Reply::Put(response) => response,
+            other => return Err(unexpected(&other)),
+        };
+
+        self.0.fill(&mut response.header);
+        listing::whole(response, permit, client.wants_gzip)
     }
 
     async fn delete_range(
         &self,
         request: Request<rpc::DeleteRangeRequest>,
     ) -> std::result::Result<Response<rpc::DeleteRangeResponse>, Status> {
-        let is_compressed = wire::compresses(request.metadata());
-        let credentials = who::calls(&request);
-        let asked = request.get_ref();
-        let lists = asked.prev_kv && !asked.range_end.is_empty();
-        let party = self.0.party(&request, lists.then_some(&asked.key));
-        let _turn = self.0.turn(&request, &asked.key, 0).await;
-        let request = request.into_inner();
+        let (client, request) = Client::split(request);
         validate::delete_range(&request)?;
-        let held = if let Some(party) = party {
-            let (key, range_end) = (request.key.clone(), request.range_end.clone());
-            let deleted = rpc::RangeRequest { key, range_end, ..Default::default() };
-            self.0.weigh(party, move |reader| reader.weigh(&deleted, true)).await?
-        } else {
-            Share::default()
+        let identity = self.0.identify(&client.credentials).await?;
+
+        let flow = client.flow(&identity, &request.key);
+        let deleted = self.estimate(&flow, &request, estimate::delete_range).await?;
+        let permit = self.0.admission().admit_write(flow, 0, deleted).await?;
+
+        let entry = rpc::InternalRaftRequest { delete_range: Some(request), ..Default::default() };
+        let mut response = match self.0.propose_by(identity, entry).await? {
+            Reply::DeleteRange(response) => response,
+            other => return Err(unexpected(&other)),
         };
-        let request =
-            rpc::InternalRaftRequest { delete_range: Some(request), ..Default::default() };
-        match self.0.propose_as(&credentials, request).await? {
-            Reply::DeleteRange(mut response) => {
-                self.0.fill(&mut response.header);
-                listing::whole(response, held, is_compressed)
-            }
-            other => Err(unexpected(&other)),
-        }
+
+        self.0.fill(&mut response.header);
+        listing::whole(response, permit, client.wants_gzip)
     }
 
     async fn txn(
         &self,
         request: Request<rpc::TxnRequest>,
     ) -> std::result::Result<Response<rpc::TxnResponse>, Status> {
-        let is_compressed = wire::compresses(request.metadata());
-        let (response, held) = self.whole_txn(request).await?;
-        listing::whole(response, held, is_compressed)
+        let wants_gzip = wire::compresses(request.metadata());
+        let (response, permit) = self.whole_txn(request).await?;
+        listing::whole(response, permit, wants_gzip)
     }
 
     async fn compact(
@@ -293,4 +174,170 @@ impl rpc::kv_server::Kv for Service {
             other => Err(unexpected(&other)),
         }
     }
+}
+
+impl Service {
+    /// Range for callers in this process, who need the whole response in memory.
+    pub(super) async fn whole_range(
+        &self,
+        request: Request<rpc::RangeRequest>,
+    ) -> std::result::Result<rpc::RangeResponse, Status> {
+        let (client, request) = Client::split(request);
+        let read = |reader: &Reader, request: &_| reader.range(request).map(Listed::Whole);
+        match self.read_range(&client, request, RangeDelivery::Buffered, read).await? {
+            (Listed::Whole(response), _) => Ok(response),
+            (Listed::Long(_), _) => unreachable!("it was read as a whole"),
+        }
+    }
+
+    /// Txn up to its response, which the permit covers.
+    pub(super) async fn whole_txn(
+        &self,
+        request: Request<rpc::TxnRequest>,
+    ) -> std::result::Result<(rpc::TxnResponse, Permit), Status> {
+        let (client, request) = Client::split(request);
+        let bytes = apply::txn_cost(&request);
+        self.0.check_quota(bytes).await?;
+        validate::txn(&request, self.0.options.max_txn_ops)?;
+        let (mut response, permit) = match validate::is_readonly(&request) {
+            true => self.read_txn(&client, request).await?,
+            false => self.write_txn(&client, request, bytes).await?,
+        };
+        self.0.fill(&mut response.header);
+        Ok((response, permit))
+    }
+
+    async fn read_range(
+        &self,
+        client: &Client,
+        request: rpc::RangeRequest,
+        delivery: RangeDelivery,
+        read: fn(&Reader, &rpc::RangeRequest) -> Result<Listed>,
+    ) -> std::result::Result<(Listed, Permit), Status> {
+        if self.0.node.raft_status().is_learner && !request.serializable {
+            return Err(Error::NotSupportedForLearner.into());
+        }
+        validate::range(&request)?;
+        let slow = SlowRead::begin(self.0.options.slow_read);
+        if !request.serializable {
+            self.0.node.linearizable_read_notify().await?;
+        }
+        let request = Arc::new(request);
+        let result = async {
+            let identity = self.0.permit_range(&client.credentials, &request).await?;
+
+            let flow = client.flow(&identity, &request.key);
+            let cost = self.estimate_range(&flow, &request, delivery).await?;
+            let permit = self.0.admission().admit_read(flow, cost).await?;
+
+            let (reader, request) = (self.0.reads.reader.clone(), request.clone());
+            let mut listed = permit.read(move || timed(|| read(&reader, &request))).await??;
+            self.0.require_unchanged_auth(&identity)?;
+            if let Listed::Whole(response) = &mut listed {
+                self.0.fill(&mut response.header);
+            }
+            Ok((listed, permit))
+        }
+        .await;
+        let summary = |(listed, _): &(Listed, Permit)| {
+            let (rows, size) = match listed {
+                Listed::Whole(response) => (response.kvs.len(), response.encoded_len() as u64),
+                Listed::Long(listing) => (listing.len(), listing.bytes()),
+            };
+            format!("range_response_count:{rows} size:{size}")
+        };
+        slow.end(("Range", "read-only range "), || describe::range(&request), &result, summary);
+        result
+    }
+
+    async fn read_txn(
+        &self,
+        client: &Client,
+        request: rpc::TxnRequest,
+    ) -> std::result::Result<(rpc::TxnResponse, Permit), Status> {
+        let slow = SlowRead::begin(self.0.options.slow_read);
+        if !validate::is_serializable(&request) {
+            self.0.node.linearizable_read_notify().await?;
+        }
+        let request = Arc::new(request);
+        let result = async {
+            let identity = self.0.may_txn(&client.credentials, &request).await?;
+
+            let flow = client.flow(&identity, first_key(&request).unwrap_or_default());
+            let cost = self.estimate(&flow, &*request, estimate::read_txn).await?;
+            let permit = self.0.admission().admit_read(flow, cost).await?;
+
+            let (reader, request) = (self.0.reads.reader.clone(), request.clone());
+            let response = permit.read(move || apply::txn_readonly(&reader, &request)).await??;
+            self.0.require_unchanged_auth(&identity)?;
+            Ok((response, permit))
+        }
+        .await;
+        let summary = |(response, _): &(rpc::TxnResponse, Permit)| {
+            format!("responses:{} size:{}", response.responses.len(), response.encoded_len())
+        };
+        slow.end(("ReadonlyTxn", "read-only txn "), || describe::txn(&request), &result, summary);
+        result
+    }
+
+    async fn write_txn(
+        &self,
+        client: &Client,
+        request: rpc::TxnRequest,
+        bytes: u64,
+    ) -> std::result::Result<(rpc::TxnResponse, Permit), Status> {
+        // Boxed, since an entry would add 1.4 KB to this future.
+        let entry = Box::new(rpc::InternalRaftRequest { txn: Some(request), ..Default::default() });
+        let request = entry.txn.as_ref().expect("it was just put there");
+        let identity = self.0.permit_txn(&client.credentials, &entry).await?;
+
+        let flow = client.flow(&identity, first_key(request).unwrap_or_default());
+        // The precheck evaluates the compares as a read-only transaction does.
+        let reads = match apply::reads_at_revision(request) {
+            true => self.estimate(&flow, request, estimate::read_txn).await?,
+            false => self.estimate(&flow, request, estimate::write_txn).await?,
+        };
+        let permit = self.0.admission().admit_write(flow, bytes, reads).await?;
+
+        Box::pin(self.0.precheck_txn(&client.credentials, request)).await?;
+        match self.0.propose_by(identity, *entry).await? {
+            Reply::Txn(response) => Ok((response, permit)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn estimate_range(
+        &self,
+        flow: &Flow,
+        request: &rpc::RangeRequest,
+        delivery: RangeDelivery,
+    ) -> std::result::Result<ReadCost, Status> {
+        let estimate = move |reader: &Reader, request: &rpc::RangeRequest, keys_max| {
+            reader.estimate(request, delivery, keys_max)
+        };
+        self.estimate(flow, request, estimate).await
+    }
+
+    async fn estimate<T: Clone + Send + Sync + 'static>(
+        &self,
+        flow: &Flow,
+        request: &T,
+        estimate: impl Fn(&Reader, &T, u64) -> Option<ReadCost> + Send + 'static,
+    ) -> std::result::Result<ReadCost, Status> {
+        let reader = self.0.reads.reader.clone();
+        let estimate = move |request: &T, keys_max| estimate(&reader, request, keys_max);
+        Ok(self.0.admission().estimate(flow, request, estimate).await?)
+    }
+}
+
+/// The key that decides the flow of a transaction: that of its first operation, or else compare.
+fn first_key(txn: &rpc::TxnRequest) -> Option<&[u8]> {
+    let mut operations = txn.success.iter().chain(&txn.failure);
+    let of_operation = operations.find_map(|op| match op.request.as_ref()? {
+        Op::RequestRange(range) => Some(&range.key[..]),
+        Op::RequestPut(put) => Some(&put.key[..]),
+        Op::RequestDeleteRange(delete) => Some(&delete.key[..]),
+        Op::RequestTxn(nested) => first_key(nested),
+    });
+    of_operation.or_else(|| Some(&txn.compare.first()?.key[..]))
 }

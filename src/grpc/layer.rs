@@ -1,5 +1,6 @@
-//! What every call passes before and after its service: admission, who calls, counting, deadline.
+//! What every call passes around its service: etcd's checks, who calls, counting, deadline.
 
+use super::admission::Permit;
 use super::edge::Edge;
 use super::messages::{Interrupt, Received, Sent};
 use super::methods::{self, Kind, Lookup, Method};
@@ -51,7 +52,7 @@ pub fn read_head<B>(request: &mut Request<B>) -> std::result::Result<Head, Box<R
     Err(Box::new(refused(unknown)))
 }
 
-/// Admits a call, hands it to `serve` and watches over the answer.
+/// Checks a call, hands it to `serve` and watches over the answer.
 pub async fn guard<B, F>(
     edge: &Edge,
     mut request: Request<B>,
@@ -65,7 +66,7 @@ where
         Err(refusal) => return *refusal,
     };
     let method = head.method;
-    if let Err(error) = admit(edge, method, request.headers()) {
+    if let Err(error) = check(edge, method, request.headers()) {
         let status = Status::from(error);
         edge.options.observer.refused(method, status.code());
         return refused(status);
@@ -117,6 +118,9 @@ where
         call.ended_in(response.headers(), code);
         return response.map(Sent::uncounted);
     }
+    if let Some(permit) = response.extensions_mut().remove::<Permit>() {
+        response = permit.guard(response, deadline.map(Instant::into_std)).map(Body::new);
+    }
     if let Some(deadline) = deadline {
         interrupts.push(Box::pin(async move {
             tokio::time::sleep_until(deadline).await;
@@ -134,7 +138,7 @@ fn refused(status: Status) -> Response<Sent> {
 
 /// The checks of etcd's interceptors. A learner also refuses a linearizable Range, which only its
 /// service can tell from a serializable one.
-fn admit(edge: &Edge, method: &Method, headers: &HeaderMap) -> Result<()> {
+fn check(edge: &Edge, method: &Method, headers: &HeaderMap) -> Result<()> {
     let raft = edge.node.raft_status();
     if raft.is_learner && !served_by_learner(method) {
         return Err(Error::NotSupportedForLearner);

@@ -1,15 +1,13 @@
 //! Long answers: they leave in pieces, each made when the client has taken those before it. tonic
 //! would have the whole message encoded before its first byte leaves.
 
-use super::budget::Share;
-use super::kept::Kept;
+use super::admission::{CHUNK_BYTES, Permit};
 use super::sections::{Apart, Section, Sections, some_rows};
-use super::{heavy, status, wire};
+use super::{status, wire};
 use crate::base::block::Block;
-use crate::base::fair::Party;
-use crate::mvcc::backend::BackendError;
-use crate::mvcc::{Listing, WHOLE_BYTES_MAX};
+use crate::mvcc::Listing;
 use crate::pb::etcdserverpb::RangeResponse;
+use crate::transport::bulk_turn;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -26,7 +24,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 /// Bytes of rows that are read at a time. One such piece is ready while another is sent.
-pub(super) const PIECE_BYTES: usize = 128 * 1024;
+const PIECE_BYTES: usize = CHUNK_BYTES as usize;
 /// Bytes of a compressed message that are let go together.
 const BLOCK_BYTES: usize = 1024 * 1024;
 /// Bytes that a message may have (etcd v3.5.17 `v3rpc/grpc.go` maxSendBytes).
@@ -40,35 +38,37 @@ struct Message {
     sections: Sections,
     bytes: u64,
     is_compressed: bool,
-    /// The memory that it takes.
-    held: Share,
+    permit: Permit,
 }
 
 /// The response to a range, `answer` with the rows of `listing`.
 pub fn listed(
     answer: RangeResponse,
     listing: Box<Listing>,
-    held: Share,
+    mut permit: Permit,
     is_compressed: bool,
 ) -> Result<tonic::Response<RangeResponse>, Status> {
     let bytes = prost::Message::encoded_len(&answer) as u64 + listing.bytes();
-    let sections = Sections::listed(answer, listing);
-    in_pieces(Message { sections, bytes, is_compressed, held })
+    // The list may have been small when it was admitted.
+    permit.executed(2 * CHUNK_BYTES);
+    let sections = Sections::listed(answer, permit.share(*listing, Listing::refresh));
+    in_pieces(Message { sections, bytes, is_compressed, permit })
 }
 
 /// The response with an answer that may be long, and in memory.
 pub fn whole<T: Apart>(
     answer: T,
-    held: Share,
+    mut permit: Permit,
     is_compressed: bool,
 ) -> Result<tonic::Response<T>, Status> {
     let bytes = answer.encoded_len() as u64;
-    if bytes <= WHOLE_BYTES_MAX {
+    if bytes <= CHUNK_BYTES {
         return Ok(tonic::Response::new(answer));
     }
+    permit.executed(bytes);
     let mut sections = Sections::default();
     answer.apart(&mut sections);
-    in_pieces(Message { sections, bytes, is_compressed, held })
+    in_pieces(Message { sections, bytes, is_compressed, permit })
 }
 
 fn in_pieces<T: Default>(message: Message) -> Result<tonic::Response<T>, Status> {
@@ -76,6 +76,7 @@ fn in_pieces<T: Default>(message: Message) -> Result<tonic::Response<T>, Status>
         return Err(status::too_large_to_send(message.bytes, MESSAGE_BYTES_MAX));
     }
     let mut response = tonic::Response::new(T::default());
+    response.extensions_mut().insert(message.permit.clone());
     response.extensions_mut().insert(Handed(Arc::new(Mutex::new(Some(message)))));
     Ok(response)
 }
@@ -90,14 +91,14 @@ pub fn sent_in_pieces(mut response: Response<Body>) -> Response<Body> {
 }
 
 fn body(message: Message) -> Body {
-    let Message { sections, bytes, is_compressed, held } = message;
-    let pieces = Pieces { sections, reading: None, party: held.party.clone() };
+    let Message { sections, bytes, is_compressed, permit } = message;
+    let pieces = Pieces { sections, reading: None, permit };
     let begin = if is_compressed {
         Step::Compress(pieces)
     } else {
         Step::Begin(wire::prefix(bytes as usize), Next::Made(pieces))
     };
-    let frames = stream::try_unfold((begin, held), |(mut step, held)| async move {
+    let frames = stream::try_unfold(begin, |mut step| async move {
         loop {
             let (data, next) = match step {
                 Step::Compress(pieces) => {
@@ -110,18 +111,18 @@ fn body(message: Message) -> Body {
                 Step::Begin(prefix, next) => (Bytes::copy_from_slice(&prefix), Step::Next(next)),
                 Step::Next(mut next) => match next.piece().await? {
                     Some(piece) => {
-                        heavy::give_way().await;
+                        bulk_turn::wait().await;
                         (piece, Step::Next(next))
                     }
                     None => {
                         let ok = (Status::GRPC_STATUS, HeaderValue::from_static("0"));
                         let trailers = HeaderMap::from_iter([ok]);
-                        return Ok(Some((Frame::trailers(trailers), (Step::End, held))));
+                        return Ok(Some((Frame::trailers(trailers), Step::End)));
                     }
                 },
                 Step::End => return Ok(None),
             };
-            return Ok::<_, Status>(Some((Frame::data(data), (next, held))));
+            return Ok::<_, Status>(Some((Frame::data(data), next)));
         }
     });
     Body::new(StreamBody::new(frames))
@@ -154,14 +155,14 @@ struct Pieces {
     sections: Sections,
     /// Of the section that comes next.
     reading: Option<Reading>,
-    party: Party,
+    permit: Permit,
 }
 
 impl Pieces {
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
             if let Some(reading) = &mut self.reading {
-                match reading.next().await? {
+                match reading.next(&self.permit).await? {
                     Some(piece) => return Ok(Some(piece)),
                     None => self.reading = None,
                 }
@@ -175,7 +176,7 @@ impl Pieces {
                 }
                 Some(Section::Rows(..)) => {}
                 Some(Section::Listed(listing)) => {
-                    self.reading = Some(Reading::begin(*listing, self.party.clone()))
+                    self.reading = Some(Reading::begin(listing, &self.permit))
                 }
                 None => return Ok(None),
             }
@@ -185,7 +186,9 @@ impl Pieces {
 
 /// Reads rows where it may block, a piece ahead of the client.
 struct Reading {
-    listing: Kept<Listing>,
+    listing: Arc<Mutex<Listing>>,
+    /// What one piece costs: a row that is larger than a piece is read whole.
+    piece_bytes: u64,
     /// `None` behind the last.
     next: Option<NextRows>,
 }
@@ -194,24 +197,31 @@ struct Reading {
 type NextRows = Pin<Box<dyn Future<Output = Result<(Bytes, bool), Status>> + Send>>;
 
 impl Reading {
-    fn begin(listing: Listing, party: Party) -> Self {
-        let listing = Kept::begin(listing, party);
-        Self { next: Some(read(&listing)), listing }
+    fn begin(listing: Arc<Mutex<Listing>>, permit: &Permit) -> Self {
+        let row_bytes = {
+            let listing = listing.lock();
+            listing.bytes() / listing.len().max(1) as u64
+        };
+        let mut reading = Self { listing, piece_bytes: row_bytes.max(CHUNK_BYTES), next: None };
+        reading.next = Some(reading.read(permit));
+        reading
     }
 
-    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+    async fn next(&mut self, permit: &Permit) -> Result<Option<Bytes>, Status> {
         let Some(next) = &mut self.next else { return Ok(None) };
         let (piece, is_last) = next.await?;
-        self.next = (!is_last).then(|| read(&self.listing));
+        self.next = (!is_last).then(|| self.read(permit));
         Ok(Some(piece))
     }
-}
 
-fn read(listing: &Kept<Listing>) -> NextRows {
-    let rows = |listing: &mut Listing| -> Result<(Bytes, bool), BackendError> {
-        Ok((listing.read(PIECE_BYTES)?, listing.is_empty()))
-    };
-    Box::pin(listing.read(rows))
+    fn read(&self, permit: &Permit) -> NextRows {
+        let listing = self.listing.clone();
+        let rows = permit.run(self.piece_bytes, move || {
+            let mut listing = listing.lock();
+            listing.read(PIECE_BYTES).map(|piece| (piece, listing.is_empty()))
+        });
+        Box::pin(async { rows.await?.map_err(|error| status::unreadable(&error)) })
+    }
 }
 
 /// What has been written, in blocks.
@@ -246,13 +256,12 @@ impl Write for Written {
 /// A message as gzip has it, and its length: that stands before it, so that nothing can be sent
 /// until all is there.
 async fn compressed(mut pieces: Pieces) -> Result<(usize, Vec<Bytes>), Status> {
-    let failed = |error: &dyn std::fmt::Display| status::unreadable(&error.to_string());
     let mut encoder = GzEncoder::new(Written::default(), Compression::default());
     while let Some(piece) = pieces.next().await? {
-        let written =
-            heavy::run(&pieces.party, move || encoder.write_all(&piece).map(|()| encoder));
-        encoder = written.await.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
+        let bytes = piece.len() as u64;
+        let written = pieces.permit.run(bytes, move || encoder.write_all(&piece).map(|()| encoder));
+        encoder = written.await?.map_err(|error| status::unreadable(&error))?;
     }
-    let written = encoder.finish().map_err(|error| failed(&error))?.finish();
+    let written = encoder.finish().map_err(|error| status::unreadable(&error))?.finish();
     Ok((written.iter().map(Bytes::len).sum(), written))
 }

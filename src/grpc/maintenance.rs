@@ -1,5 +1,6 @@
 //! The Maintenance service.
 
+use super::admission::Flow;
 use super::edge::{Edge, unexpected};
 use super::{snapshot, status, who};
 use crate::apply::Reply;
@@ -135,16 +136,23 @@ impl rpc::maintenance_server::Maintenance for Service {
         request: Request<rpc::SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         self.root_only(&request).await?;
-        let reads = self.0.reads.clone();
+        let identity = self.0.identify(&who::calls(&request)).await?;
+        let user = identity.as_ref().map(|identity| &identity.name);
+        let flow = Flow::new(user, request.extensions().get(), b"");
+        let permit = self.0.admission().admit_snapshot(flow).await?;
+        let (reads, pinning) = (self.0.reads.clone(), permit.clone());
         let version = match release::minor().has_online_downgrade {
             true => self.0.node.storage_version().to_string(),
             false => String::new(),
         };
         let open = move || {
             failpoint::io(failpoint::SNAP_SAVE).map_err(|error| error.to_string())?;
-            (reads.image)()
+            (reads.image)().inspect(|image| pinning.limit_pins(image.pin_meter()))
         };
-        Ok(Response::new(Box::pin(snapshot::messages(version, open))))
+        let messages: Self::SnapshotStream = Box::pin(snapshot::messages(version, open));
+        let mut response = Response::new(messages);
+        response.extensions_mut().insert(permit);
+        Ok(response)
     }
 
     async fn move_leader(

@@ -180,7 +180,8 @@ impl HttpBody for Sent {
             Poll::Ready(_) => polled,
             // A message that has begun is sent to its end, as grpc-go's servers do: a client whose
             // time is up resets the stream itself, and takes any other end within a message for a
-            // broken server. What interrupts is looked at behind it.
+            // broken server. What interrupts is looked at behind it. Admission control resets the
+            // stream of a large message at its deadline.
             Poll::Pending if this.framing.is_within() => Poll::Pending,
             Poll::Pending => match this.poll_interrupts(cx) {
                 Poll::Pending => Poll::Pending,

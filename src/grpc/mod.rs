@@ -3,17 +3,14 @@
 //! Uses: actors, apply, auth, base, http, mvcc, obs, pb, storage, transport
 
 pub mod access;
+pub mod admission;
 pub mod auth;
-mod brake;
-mod budget;
 mod caller;
 pub mod calls;
 pub mod cluster;
 pub mod edge;
 pub mod election;
 pub mod health;
-mod heavy;
-mod kept;
 pub mod kv;
 pub mod layer;
 pub mod lease;
@@ -25,8 +22,8 @@ pub mod methods;
 pub mod observer;
 pub mod port;
 mod range_stream;
-mod reading;
 mod sections;
+mod slow_read;
 pub mod snapshot;
 pub mod status;
 pub mod traces;
@@ -35,14 +32,12 @@ pub mod validate;
 pub mod watch;
 pub mod who;
 pub mod wire;
-mod writing;
 
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use budget::Share;
 pub use calls::Calls;
 pub use edge::{Edge, GrpcOptions, Reads};
 pub use observer::Observer;
@@ -55,7 +50,6 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use messages::Sent;
 use std::sync::Arc;
-use tonic::Status;
 use tonic::codec::CompressionEncoding;
 use tonic::codegen::{Service as _, StdError};
 
@@ -115,11 +109,6 @@ impl Services {
 
     pub fn message_bytes_max(&self) -> usize {
         self.0.edge.message_bytes_max()
-    }
-
-    /// Memory for what is made of an answer, once there is so much.
-    pub async fn take_memory(&self, bytes: u64) -> Result<Share, Status> {
-        self.0.edge.take_memory(bytes).await
     }
 
     /// Whether callers have to say who they are.

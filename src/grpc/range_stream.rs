@@ -1,41 +1,53 @@
 //! The chunks of a RangeStream, each read once its client has taken those before it.
 
-use super::budget::Share;
+use super::admission::Permit;
 use super::edge::Edge;
-use super::heavy;
-use super::kept::Kept;
-use crate::mvcc::{Chunk, Chunks};
-use crate::pb::etcdserverpb::{RangeResponse, RangeStreamResponse};
+use super::{status, validate};
+use crate::base::error::Error;
+use crate::mvcc::{Chunks, Reader};
+use crate::pb::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
+use crate::transport::bulk_turn;
 use futures_util::{Stream, stream};
 use std::sync::Arc;
 use tonic::Status;
 
-/// What a chunk takes in memory for each of its bytes: one is read while another is encoded.
-pub const MEMORY_PER_CHUNK: u64 = 3;
+/// Reads the first chunk, and returns it with the cursor for the others, if there are any. A sorted
+/// range is a single chunk.
+pub fn begin(
+    reader: &Reader,
+    request: &RangeRequest,
+    chunk_bytes: u64,
+) -> Result<(RangeResponse, Option<Chunks>), Error> {
+    if validate::is_sorted(request) {
+        return Ok((reader.range(request)?, None));
+    }
+    let mut chunks = reader.chunks(request)?;
+    let (first, is_last) = chunks.next(chunk_bytes).map_err(|_| Error::Corrupt)?;
+    Ok((first, (!is_last).then_some(chunks)))
+}
 
-/// The messages from `first` on; the other chunks, if there are any, have so many bytes. The memory
-/// that they take is `held` until the end.
+/// The messages from `first` on. The chunks in `rest` have about `chunk_bytes` each.
 pub fn messages(
     edge: Arc<Edge>,
-    first: Chunk,
-    chunks: Option<Chunks>,
-    bytes: u64,
-    held: Share,
-) -> impl Stream<Item = Result<RangeStreamResponse, Status>> + Send {
-    let (first, is_last) = first;
-    // Most answers are short.
-    let rest =
-        chunks.filter(|_| !is_last).map(|chunks| (Kept::begin(chunks, held.party.clone()), held));
+    first: RangeResponse,
+    rest: Option<Chunks>,
+    chunk_bytes: u64,
+    permit: &Permit,
+) -> impl Stream<Item = Result<RangeStreamResponse, Status>> + Send + use<> {
+    let rest = rest.map(|chunks| (permit.share(chunks, Chunks::refresh), permit.clone()));
     stream::try_unfold((Some(first), rest), move |(first, mut rest)| {
         let edge = edge.clone();
         async move {
             let chunk = match (first, &rest) {
                 (Some(first), _) => first,
                 (None, None) => return Ok(None),
-                (None, Some((chunks, _))) => {
-                    let (chunk, is_last) = chunks.read(move |chunks| chunks.next(bytes)).await?;
+                (None, Some((chunks, permit))) => {
+                    let chunks = chunks.clone();
+                    let read = permit.run(chunk_bytes, move || chunks.lock().next(chunk_bytes));
+                    let (chunk, is_last) =
+                        read.await?.map_err(|error| status::unreadable(&error))?;
                     rest = rest.filter(|_| !is_last);
-                    heavy::give_way().await;
+                    bulk_turn::wait().await;
                     chunk
                 }
             };

@@ -4,16 +4,20 @@
 use crate::mvcc::Listing;
 use crate::pb::etcdserverpb as rpc;
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use prost::Message;
 use prost::encoding::{WireType, bytes as bytes_field, encode_key, encode_varint};
 use rpc::response_op::Response;
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// Numbers of fields in etcd's `rpc.proto`.
 const RANGE_KVS: u32 = 2;
+const PUT_PREV_KV: u32 = 2;
 const DELETE_PREV_KVS: u32 = 3;
 const TXN_RESPONSES: u32 = 3;
 const OP_RANGE: u32 = 1;
+const OP_PUT: u32 = 2;
 const OP_DELETE_RANGE: u32 = 3;
 const OP_TXN: u32 = 4;
 
@@ -23,7 +27,7 @@ pub(super) enum Section {
     /// Each a field with this number.
     Rows(u32, std::vec::IntoIter<Bytes>),
     /// Those that are still to be read.
-    Listed(Box<Listing>),
+    Listed(Arc<Mutex<Listing>>),
 }
 
 /// The parts of an encoded message, in their order.
@@ -32,7 +36,7 @@ pub(super) struct Sections(pub(super) VecDeque<Section>);
 
 impl Sections {
     /// Those of an answer whose rows are in `listing`.
-    pub(super) fn listed(answer: rpc::RangeResponse, listing: Box<Listing>) -> Sections {
+    pub(super) fn listed(answer: rpc::RangeResponse, listing: Arc<Mutex<Listing>>) -> Sections {
         let mut sections = Sections::default();
         // Fields go in the order of their numbers, as always: the header, the rows, the rest.
         let header = rpc::RangeResponse { header: answer.header, ..Default::default() };
@@ -81,6 +85,14 @@ impl Apart for rpc::RangeResponse {
     }
 }
 
+impl Apart for rpc::PutResponse {
+    fn apart(mut self, into: &mut Sections) {
+        let row = Some(std::mem::take(&mut self.prev_kv)).filter(|row| !row.is_empty());
+        into.encode(&self);
+        into.0.push_back(Section::Rows(PUT_PREV_KV, Vec::from_iter(row).into_iter()));
+    }
+}
+
 impl Apart for rpc::DeleteRangeResponse {
     fn apart(mut self, into: &mut Sections) {
         let rows = std::mem::take(&mut self.prev_kvs);
@@ -100,6 +112,10 @@ impl Apart for rpc::TxnResponse {
                     into.begin(OP_RANGE, &range);
                     range.apart(into);
                 }
+                Some(Response::ResponsePut(put)) => {
+                    into.begin(OP_PUT, &put);
+                    put.apart(into);
+                }
                 Some(Response::ResponseDeleteRange(deleted)) => {
                     into.begin(OP_DELETE_RANGE, &deleted);
                     deleted.apart(into);
@@ -108,7 +124,7 @@ impl Apart for rpc::TxnResponse {
                     into.begin(OP_TXN, &txn);
                     txn.apart(into);
                 }
-                other => into.encode(&rpc::ResponseOp { response: other }),
+                None => {}
             }
         }
     }

@@ -1,6 +1,6 @@
 //! The codes of errors, and the texts of those that are not etcd's own (`base::error`).
 
-use super::budget::Refusal;
+use super::admission::AdmissionError;
 use crate::base::error::Error;
 use crate::base::release;
 use crate::mvcc::watch::WatchRefusal;
@@ -170,22 +170,19 @@ pub fn too_large_to_send(length: u64, max: u64) -> Status {
 }
 
 /// The status for rows that the engine does not give.
-pub fn unreadable(error: &str) -> Status {
-    tracing::error!(error, "failed to read the rows of an answer");
+pub fn unreadable(error: &dyn std::fmt::Display) -> Status {
+    tracing::error!(%error, "failed to read the rows of an answer");
     Status::internal("etcdserver: read failed")
 }
 
-/// The status for who gets no memory for what they ask. etcd's client repeats a read that was
-/// refused because others have it all, and never a put.
-pub fn no_memory(refusal: Refusal) -> Status {
-    match refusal {
-        Refusal::Busy => Status::unavailable(
-            "etcdserver: others ask for so much that no memory is left; try again",
-        ),
-        Refusal::TooMuch { bytes, max } => Status::resource_exhausted(format!(
-            "etcdserver: this would take {bytes} bytes of memory, and one call may have {max}; \
-             ask for less at a time, or raise --memory-limit"
-        )),
+/// etcd's client retries a read after `Unavailable`, and never a put.
+impl From<AdmissionError> for Status {
+    fn from(error: AdmissionError) -> Status {
+        match error {
+            AdmissionError::Busy => Status::unavailable(error.to_string()),
+            AdmissionError::TooLarge { .. } => Status::resource_exhausted(error.to_string()),
+            AdmissionError::ReadPanicked => unreadable(&"the read panicked"),
+        }
     }
 }
 

@@ -1,14 +1,16 @@
 //! A node and a store for tests of the edge.
 
+use super::admission::{Admission, AdmissionConfig};
 use super::edge::{GrpcOptions, Reads};
 use super::methods::Method;
 use super::observer::Observer;
 use crate::actors::handle::watch::{Tell, Watching};
 use crate::actors::handle::{Answer, Node, RaftStatus};
 use crate::apply::{Machine, Options, Reply};
+use crate::base::backpressure::WatchPool;
+use crate::base::clock::SystemClock;
 use crate::base::error::{Error, Result};
 use crate::base::ids::{ClusterId, MemberId};
-use crate::base::level::Backlog;
 use crate::base::limits::REQUEST_BYTES_MAX;
 use crate::mvcc::backend::MemBackend;
 use crate::mvcc::watch::StreamId;
@@ -120,7 +122,7 @@ impl Node for FakeNode {
         Box::pin(async move { leases })
     }
     fn watch(&self) -> Watching {
-        Watching::open(StreamId(0), self.hub.clone(), Backlog::new(usize::MAX))
+        Watching::open(StreamId(0), self.hub.clone(), WatchPool::new(usize::MAX))
     }
     fn alarms(&self) -> Vec<rpc::AlarmMember> {
         self.alarms.clone()
@@ -176,12 +178,23 @@ impl Observer for Notes {
     }
 }
 
+/// A gate with 1 GiB of memory, on the current runtime.
+pub fn admission() -> Arc<Admission> {
+    Admission::start(AdmissionConfig {
+        memory_bytes: 1 << 30,
+        checkpoint_lag: Box::new(|| 0),
+        watch_pool: WatchPool::new(usize::MAX),
+        pacer: Arc::default(),
+        clock: Arc::new(SystemClock),
+    })
+}
+
 /// Default options; the first lease id drawn is 0, the second has the sign bit set.
 pub fn options(notes: Arc<Notes>) -> GrpcOptions {
     let ids = Mutex::new(vec![u64::MAX, 0]);
     GrpcOptions {
         max_request_bytes: REQUEST_BYTES_MAX,
-        memory: 1 << 30,
+        admission: admission(),
         max_txn_ops: 128,
         election_timeout: Duration::from_millis(20),
         slow_read: Duration::MAX,

@@ -1,14 +1,16 @@
 //! The edge as a client sees it: real HTTP/2 on a loopback port, a fake node behind.
 
+use super::admission::Flow;
 use super::edge::Edge;
 use super::messages::Sent;
-use super::testing::{FakeNode, Notes, QUOTA, options, reads};
+use super::testing::{FakeNode, Notes, QUOTA, admission, options, reads};
 use super::{Services, layer, status};
 use crate::actors::handle::auth::Credentials;
 use crate::actors::watch_hub::tests::{World, compaction};
 use crate::apply::{AuthReply, Reply};
 use crate::base::error::Error;
 use crate::base::ids::MemberId;
+use crate::mvcc::ReadCost;
 use crate::pb::{etcdserverpb as rpc, health as healthpb, mvccpb};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -150,6 +152,20 @@ async fn who_waits_for_a_proposal_does_not_hold_the_entry() {
     let credentials = Credentials::default();
     let proposed = edge.propose_as(&credentials, rpc::InternalRaftRequest::default());
     assert!(size_of_val(&proposed) < 256, "{}", size_of_val(&proposed));
+}
+
+/// Each read takes most of the memory and the flow's workers, so a leak would block the next.
+#[tokio::test]
+async fn reads_that_panic_or_are_cancelled_release_worker_and_memory() {
+    let admission = admission();
+    let cost = ReadCost { keys: 1_000, scanned_bytes: 1_000, memory_bytes: 600 << 20 };
+    for round in 0..200 {
+        let permit = admission.admit_read(Flow::default(), cost).await.unwrap();
+        drop([0, 1, 2].map(|_| permit.run(1_000, std::thread::yield_now)));
+        let read = permit.read(move || assert!(round % 20 > 0, "on purpose"));
+        let read = tokio::time::timeout(Duration::from_secs(30), read).await.unwrap();
+        assert_eq!(read.is_err(), round % 20 == 0);
+    }
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! The answer to etcd's RangeStream: that of a range, in chunks of whole rows. Which versions are
 //! in it is known from the start; their rows are read when the client takes them.
 
-use crate::mvcc::backend::BackendError;
+use crate::mvcc::backend::{BackendError, PinUsage};
 use crate::mvcc::contents::{Contents, Slot};
 use crate::mvcc::index::Keys;
 use crate::mvcc::moment::Moment;
@@ -105,6 +105,11 @@ impl Chunks {
     /// that cannot be any more.
     pub fn renew(&mut self) -> Result<bool, BackendError> {
         self.moment.renew()
+    }
+
+    /// Renews if that is still possible, and returns the storage pinned since the last renewal.
+    pub fn refresh(&mut self) -> PinUsage {
+        self.moment.refresh()
     }
 }
 

@@ -1,7 +1,7 @@
 //! A long answer to a range. What is in it is known, and how long it is; its rows are read while it
 //! is sent, as they were when it was asked for.
 
-use crate::mvcc::backend::BackendError;
+use crate::mvcc::backend::{BackendError, PinUsage};
 use crate::mvcc::contents::{Contents, Slot};
 use crate::mvcc::moment::Moment;
 use crate::mvcc::row::KVS;
@@ -16,8 +16,8 @@ use std::sync::Arc;
 const PIECES_ON_THEIR_WAY: usize = 4;
 
 /// Bytes that the pieces of a [`Listing`] take while they are read and sent, with so many for each.
-pub fn pieces_memory(piece: usize) -> u64 {
-    (PIECES_ON_THEIR_WAY * piece) as u64
+pub(super) fn pieces_memory(piece: u64) -> u64 {
+    PIECES_ON_THEIR_WAY as u64 * piece
 }
 
 /// What [`Reader::list`](crate::mvcc::Reader::list) gives.
@@ -83,11 +83,6 @@ impl Listing {
         self.versions.bytes()
     }
 
-    /// Bytes that its pieces take while they are read and sent, with so many for each.
-    pub fn memory(&self, piece: usize) -> u64 {
-        pieces_memory(piece.max(self.versions.row_bytes_max() as usize))
-    }
-
     /// The next rows, as fields of the encoded response: as many as fit into so many bytes, one at
     /// least. Reads the disk.
     pub fn read(&mut self, bytes: usize) -> Result<Bytes, BackendError> {
@@ -110,6 +105,11 @@ impl Listing {
     /// that cannot be any more.
     pub fn renew(&mut self) -> Result<bool, BackendError> {
         self.moment.renew()
+    }
+
+    /// Renews if that is still possible, and returns the storage pinned since the last renewal.
+    pub fn refresh(&mut self) -> PinUsage {
+        self.moment.refresh()
     }
 }
 

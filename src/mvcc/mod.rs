@@ -9,6 +9,7 @@ mod compact;
 mod contents;
 pub mod corrupt;
 pub mod counts;
+mod estimate;
 mod fetch;
 mod gathered;
 mod hash;
@@ -33,8 +34,9 @@ pub use compact::{
     CompactProgress, CutOff, FINISHED as FINISHED_COMPACTION, Look, Looked,
     SCHEDULED as SCHEDULED_COMPACTION, compacted_revision,
 };
+pub use estimate::{ROW_OVERHEAD_BYTES, RangeDelivery, ReadCost};
 pub use hash::BUCKETS;
-pub use listing::{Listed, Listing, pieces_memory};
+pub use listing::{Listed, Listing};
 pub use read::Reader;
 pub use row::{Change, Row, is_deletion, key_only, kv_deleted, main_revision};
 pub(crate) use row::{parse_revision_key, revision_key, tombstone_key};

@@ -1,7 +1,7 @@
 //! The rows of one revision, for an answer that is read as its client takes it, however long that
 //! may be and whatever comes after it.
 
-use crate::mvcc::backend::{BackendError, RowReader};
+use crate::mvcc::backend::{BackendError, PinMeter, PinUsage, RowReader};
 use crate::mvcc::contents::{Contents, Slot};
 use crate::mvcc::older::KeyVersion;
 use bytes::Bytes;
@@ -12,6 +12,7 @@ pub(super) struct Moment {
     slot: Arc<Slot>,
     shared: Arc<Contents>,
     rows: Box<dyn RowReader>,
+    pin_meter: PinMeter,
     at: i64,
     /// Rows of the whole answer.
     len: usize,
@@ -26,7 +27,8 @@ impl Moment {
         len: usize,
     ) -> Result<Self, BackendError> {
         let (slot, shared) = (Arc::clone(slot), Arc::clone(shared));
-        Ok(Self { rows: shared.backend.moment()?, slot, shared, at, len })
+        let rows = shared.backend.moment()?;
+        Ok(Self { pin_meter: rows.pin_meter(), rows, slot, shared, at, len })
     }
 
     /// Rows of the whole answer.
@@ -48,8 +50,15 @@ impl Moment {
         let is_kept = self.shared.compact_revision() <= self.at
             && Arc::ptr_eq(&self.slot.load(), &self.shared);
         if is_kept {
-            self.rows = rows;
+            (self.pin_meter, self.rows) = (rows.pin_meter(), rows);
         }
         Ok(is_kept)
+    }
+
+    /// Renews if that is still possible, and returns the storage pinned since the last renewal.
+    pub(super) fn refresh(&mut self) -> PinUsage {
+        // An engine that has failed is reported by the next read.
+        let _ = self.renew();
+        (self.pin_meter)()
     }
 }

@@ -6,8 +6,8 @@ use crate::mvcc::chunks::Chunks;
 use crate::mvcc::contents::{Contents, Slot};
 use crate::mvcc::corrupt::KvHash;
 use crate::mvcc::counts::{Counts, Tally};
+use crate::mvcc::estimate::{RangeDelivery, ReadCost};
 use crate::mvcc::hash;
-use crate::mvcc::index::Keys;
 use crate::mvcc::listing::{Listed, Listing};
 use crate::mvcc::row::Row;
 use crate::mvcc::select::ReadError;
@@ -63,9 +63,13 @@ impl Reader {
     }
 
     /// What counts against the quota: the file, or what it would be if etcd had written it, which
-    /// is what entries are refused for after the log.
+    /// is what entries are refused for after the log. Growth that slow readers have caused does not
+    /// count: they must never raise NOSPACE.
     pub fn quota_bytes(&self) -> u64 {
-        self.size_bytes().max(self.shared().on_disk.load(Ordering::Relaxed))
+        let shared = self.shared();
+        let on_disk = shared.on_disk.load(Ordering::Relaxed);
+        let file_bytes = shared.backend.file_bytes(on_disk);
+        file_bytes.saturating_sub(shared.backend.pin_growth_bytes()).max(on_disk)
     }
 
     /// The part of [`Reader::size_bytes`] that holds rows, as follows from the log.
@@ -101,23 +105,15 @@ impl Reader {
         })
     }
 
-    /// Memory that the answer to a range takes, about: all of it if `is_whole`, and otherwise
-    /// without the rows that [`Reader::list`] reads later.
-    pub fn weigh(&self, request: &rpc::RangeRequest, is_whole: bool) -> u64 {
-        self.shared().weigh(request, self.revision(), is_whole)
-    }
-
-    /// Whether a range has at most so many keys, deleted ones included, and bytes of rows. It looks
-    /// at no more of them, and not at the disk.
-    pub fn is_within(&self, request: &rpc::RangeRequest, keys_max: usize, bytes_max: u64) -> bool {
-        let at = if request.revision > 0 { request.revision } else { self.revision() };
-        let (mut keys, mut bytes) = (0, 0);
-        self.shared().index.visit(Keys::new(&request.key, &request.range_end), |entry| {
-            keys += 1;
-            bytes += entry.record.find(at).map_or(0, |found| u64::from(found.bytes));
-            keys <= keys_max
-        });
-        keys <= keys_max && bytes <= bytes_max
+    /// Estimates the cost of a range from the index, without reading the disk. Visits at most
+    /// `keys_max` entries, and returns `None` if the range has more.
+    pub fn estimate(
+        &self,
+        request: &rpc::RangeRequest,
+        delivery: RangeDelivery,
+        keys_max: u64,
+    ) -> Option<ReadCost> {
+        self.shared().estimate(request, self.revision(), delivery, keys_max)
     }
 
     /// [`Reader::range`] in chunks, each read when it is asked for. Rows come in key order, and

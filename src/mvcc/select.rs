@@ -7,7 +7,7 @@ use crate::mvcc::contents::Contents;
 use crate::mvcc::fetch::changed;
 use crate::mvcc::index::Keys;
 use crate::mvcc::row::{Change, Row, key_only};
-use crate::mvcc::versions::{PACKED_BYTES, PLAIN_MAX, Versions};
+use crate::mvcc::versions::Versions;
 use crate::pb::etcdserverpb as rpc;
 use crate::pb::etcdserverpb::range_request::{SortOrder, SortTarget};
 use bytes::Bytes;
@@ -39,8 +39,8 @@ impl From<ReadError> for Error {
 pub const WHOLE_BYTES_MAX: u64 = 256 * 1024;
 /// Rows of a long answer that are read at a time, if it is made as a whole.
 const READ_AT_A_TIME: usize = 1024;
-/// What a row of such an answer takes in memory besides its bytes, while it is sorted.
-const ROW_MEMORY_BYTES: u64 = 96;
+/// Their bytes, unless a single row has more.
+pub(super) const READ_BYTES_MAX: u64 = 1024 * 1024;
 /// Bytes that most keys do not have.
 const KEY_BYTES_USUAL: u32 = 256;
 
@@ -54,6 +54,39 @@ pub(super) struct Selected {
     pub(super) count: i64,
     /// Whether the rows go out as they are, all and in this order.
     pub(super) is_plain: bool,
+}
+
+/// The work that follows from the options of a range, whatever the store holds.
+pub(super) struct Plan {
+    /// Rows that have to be read.
+    pub(super) rows_max: usize,
+    /// The limit applies in the order of the index: nothing is sorted or filtered by content.
+    is_cut: bool,
+    /// The rows are sent as they are read.
+    pub(super) is_plain: bool,
+    /// Values are dropped as soon as they are read.
+    pub(super) drops_values: bool,
+}
+
+impl Plan {
+    pub(super) fn of(request: &rpc::RangeRequest) -> Plan {
+        let (by_mod, by_create) = filters(request);
+        let order = order(request);
+        let is_cut = order == SortOrder::None && !by_create;
+        // As in etcd, the target alone does not lift the limit before sorting; the order does.
+        let limit = usize::try_from(request.limit).unwrap_or(0);
+        let rows_max = match limit {
+            _ if request.count_only => 0,
+            0 => usize::MAX,
+            _ if is_cut => limit,
+            _ if request.sort_order != 0 || by_mod || by_create => usize::MAX,
+            _ => limit + 1,
+        };
+        let by_value = order != SortOrder::None && target(request) == SortTarget::Value;
+        let (is_plain, drops_values) =
+            (is_cut && !request.keys_only, request.keys_only && !by_value);
+        Plan { rows_max, is_cut, is_plain, drops_values }
+    }
 }
 
 impl Contents {
@@ -92,19 +125,7 @@ impl Contents {
         current: i64,
     ) -> Result<Selected, ReadError> {
         let at = self.revision_of(request, current)?;
-        let (by_mod, by_create) = filters(request);
-        let order = order(request);
-        let is_cut = order == SortOrder::None && !by_create;
-        // As in etcd, the target alone does not lift the limit before sorting; the order does.
-        let limit = usize::try_from(request.limit).unwrap_or(0);
-        let most = match limit {
-            _ if request.count_only => 0,
-            0 => usize::MAX,
-            _ if is_cut => limit,
-            _ if request.sort_order != 0 || by_mod || by_create => usize::MAX,
-            _ => limit + 1,
-        };
-
+        let Plan { rows_max: most, is_cut, is_plain, .. } = Plan::of(request);
         let keys = Keys::new(&request.key, &request.range_end);
         let (min, max) = (request.min_mod_revision, request.max_mod_revision);
         let mut versions = Versions::new(at);
@@ -123,34 +144,7 @@ impl Contents {
         }
         let count = if is_whole { seen } else { self.index.count_at(keys, at) };
         let more = is_cut && !request.count_only && !is_whole;
-        let is_plain = is_cut && !request.keys_only;
         Ok(Selected { versions, current, at, more, count: count as i64, is_plain })
-    }
-
-    /// Memory that the answer to a range takes, about: all of it if `is_whole`, and otherwise
-    /// without the rows of one that can be a [`Listing`](crate::mvcc::Listing).
-    pub(super) fn weigh(&self, request: &rpc::RangeRequest, current: i64, is_whole: bool) -> u64 {
-        let at = if request.revision > 0 { request.revision } else { current };
-        let is_cut = order(request) == SortOrder::None && !filters(request).1;
-        let most = match usize::try_from(request.limit) {
-            _ if request.count_only => return 0,
-            Ok(limit) if limit > 0 && is_cut => limit,
-            _ => usize::MAX,
-        };
-        let keys = Keys::new(&request.key, &request.range_end);
-        if is_cut && !request.keys_only && !is_whole {
-            let rows =
-                if most <= PLAIN_MAX { most } else { self.index.count_at(keys, at).min(most) };
-            return rows as u64 * PACKED_BYTES;
-        }
-        let row_max = if request.keys_only { KEY_BYTES_USUAL } else { u32::MAX };
-        let (mut rows, mut bytes) = (0, 0);
-        self.index.visit_at(keys, at, |found| {
-            rows += 1;
-            bytes += u64::from(found.bytes.min(row_max)) + ROW_MEMORY_BYTES;
-            rows < most
-        });
-        bytes
     }
 
     /// Reads the rows of what was selected, and does with them what only they can tell.
@@ -174,13 +168,12 @@ impl Contents {
         }
         let (min, max) = (request.min_create_revision, request.max_create_revision);
         let by_create = filters(request).1;
-        let by_value = order(request) != SortOrder::None && target(request) == SortTarget::Value;
-        let strips = request.keys_only && !by_value;
+        let strips = Plan::of(request).drops_values;
         let row_max = if strips { KEY_BYTES_USUAL } else { u32::MAX };
         let bytes_max = versions.bytes().min(len as u64 * u64::from(row_max));
         let mut copies = Copies::new(usize::try_from(bytes_max).unwrap_or_default());
         while versions.len() > 0 {
-            let items = versions.take(READ_AT_A_TIME, u64::MAX);
+            let items = versions.take(READ_AT_A_TIME, READ_BYTES_MAX);
             for row in self.rows(&*self.backend, &items, len, fresh)? {
                 if by_create && !within(Row::parse(&row)?.create_revision, min, max) {
                     continue;
@@ -195,7 +188,7 @@ impl Contents {
             rows.truncate(limit);
             more = true;
         }
-        if request.keys_only && by_value {
+        if request.keys_only && !strips {
             for row in &mut rows {
                 *row = key_only(row)?;
             }
@@ -269,7 +262,7 @@ pub(crate) fn header(revision: i64) -> rpc::ResponseHeader {
     rpc::ResponseHeader { revision, ..Default::default() }
 }
 
-fn within(revision: i64, min: i64, max: i64) -> bool {
+pub(super) fn within(revision: i64, min: i64, max: i64) -> bool {
     (min == 0 || revision >= min) && (max == 0 || revision <= max)
 }
 

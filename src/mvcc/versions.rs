@@ -7,7 +7,7 @@ use crate::mvcc::row::{kv_len, put_varint, varint};
 use std::collections::VecDeque;
 
 /// Versions that are kept as they come: most answers have no more.
-pub(super) const PLAIN_MAX: usize = 1024;
+const PLAIN_MAX: usize = 1024;
 /// Packed versions that are let go together once they are read.
 const BLOCK_VERSIONS: usize = 4096;
 /// Memory that a packed version takes, nearly always.
@@ -22,8 +22,6 @@ pub(super) struct Versions {
     blocks: VecDeque<Block>,
     len: usize,
     bytes: u64,
-    /// The longest row that there has been.
-    row_bytes_max: u32,
 }
 
 #[derive(Default)]
@@ -40,7 +38,7 @@ impl Versions {
     /// None yet, and none to come that is newer than `at`.
     pub(super) fn new(at: i64) -> Self {
         let (plain, blocks) = (VecDeque::new(), VecDeque::new());
-        Self { at, plain, blocks, len: 0, bytes: 0, row_bytes_max: 0 }
+        Self { at, plain, blocks, len: 0, bytes: 0 }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -52,15 +50,9 @@ impl Versions {
         self.bytes
     }
 
-    /// The length of the longest row that there has been.
-    pub(super) fn row_bytes_max(&self) -> u32 {
-        self.row_bytes_max
-    }
-
     pub(super) fn push(&mut self, version: KeyVersion) {
         self.len += 1;
         self.bytes += kv_len(version.bytes);
-        self.row_bytes_max = self.row_bytes_max.max(version.bytes);
         if self.len <= PLAIN_MAX {
             return self.plain.push_back(version);
         }

@@ -3,7 +3,6 @@
 use crate::actors::core::Core;
 use crate::actors::messages::{ToDiskKeeper, ToStore};
 use crate::actors::published::Published;
-use crate::base::budget::Parts;
 use crate::base::release;
 use crate::base::threads;
 use crate::base::url::Url;
@@ -319,7 +318,7 @@ pub fn clients(
     let tracer = tracer(config);
     let options = GrpcOptions {
         max_request_bytes: config.max_request_bytes,
-        memory: Parts::of(config.memory_limit).clients,
+        admission: member.admission.clone(),
         max_txn_ops: config.max_txn_ops,
         election_timeout: Duration::from_millis(config.election_timeout_ms),
         slow_read: config.experimental_warning_apply_duration,
@@ -342,7 +341,8 @@ pub fn clients(
     if v2 {
         tracing::warn!("--enable-v2 serves an API that etcd 3.6 does not have");
         let certificates = config.client_tls.client_cert_auth;
-        let api = v2http::Api::new(core.clone(), certificates, stop.clone());
+        let api =
+            v2http::Api::new(core.clone(), member.admission.clone(), certificates, stop.clone());
         routes = routes.merge(api.router());
     }
     if config.enable_grpc_gateway {

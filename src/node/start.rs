@@ -19,13 +19,15 @@ use crate::actors::store::{self, StoreActor};
 use crate::actors::watch_hub::{WatchHandle, WatchHub};
 use crate::apply::Machine;
 use crate::auth::password;
+use crate::base::backpressure::WatchPool;
 use crate::base::clock::{Clock, SystemClock};
 use crate::base::ids::MemberId;
-use crate::base::level::Backlog;
+use crate::base::pacer::BulkPacer;
 use crate::base::{budget, govalue, threads};
 use crate::cli::config::{AutoCompaction, Config};
 use crate::cluster::members::{Member as Listed, PeerChange};
 use crate::grpc::Reads;
+use crate::grpc::admission::{Admission, AdmissionConfig};
 use crate::lease::LeaseReader;
 use crate::lease::renewals::Renewals;
 use crate::mvcc::Reader;
@@ -51,6 +53,7 @@ use tokio::sync::{oneshot, watch};
 pub struct Member {
     pub core: Arc<Core>,
     pub reads: Arc<Reads>,
+    pub admission: Arc<Admission>,
     /// What gRPC's health service says of the whole member.
     pub serving: Arc<watch::Sender<bool>>,
     pub raft: Recipient<ToRaft>,
@@ -156,7 +159,7 @@ pub async fn start(
         StoreActor::new(state, store_shared, provider, pace, snapshots)
     });
     let store = store.recipient();
-    let watch_hub = base.watch_hub(&store);
+    let (admission, watch_hub) = base.admission_and_watch_hub(&store);
     let parts = Parts {
         outlet,
         store: store.clone(),
@@ -222,7 +225,18 @@ pub async fn start(
     });
     let reads = Reads { reader: base.reader, quota, image };
     let (core, reads) = (Arc::new(core), Arc::new(reads));
-    Ok(Member { core, reads, serving, raft, store, disk_keeper, stores, checkpointing, engine })
+    Ok(Member {
+        core,
+        reads,
+        admission,
+        serving,
+        raft,
+        store,
+        disk_keeper,
+        stores,
+        checkpointing,
+        engine,
+    })
 }
 
 /// What everybody may read from the beginning, and the inbox that RaftActor will look into.
@@ -415,14 +429,25 @@ impl Base<'_> {
         }
     }
 
-    fn watch_hub(&self, store: &Recipient<ToStore>) -> WatchHandle {
-        let (table, reader, store) = (Arc::default(), self.reader.clone(), store.clone());
-        let backlog = Backlog::new(budget::Parts::of(self.config.memory_limit).events);
-        let of_hub = backlog.clone();
-        let hub = rt::supervise(&rt::thread(), self.clock.clone(), move || {
-            WatchHub::new(Arc::clone(&table), reader.clone(), store.clone(), of_hub.clone())
+    /// Starts the two together, since they share the pool for watch events and the pacer.
+    fn admission_and_watch_hub(&self, store: &Recipient<ToStore>) -> (Arc<Admission>, WatchHandle) {
+        let memory = budget::Parts::of(self.config.memory_limit);
+        let (pool, pacer) = (WatchPool::new(memory.events), Arc::<BulkPacer>::default());
+        let shared = self.shared.clone();
+        let admission = Admission::start(AdmissionConfig {
+            memory_bytes: memory.clients,
+            checkpoint_lag: Box::new(move || shared.checkpoint_lag()),
+            watch_pool: pool.clone(),
+            pacer: pacer.clone(),
+            clock: self.clock.clone(),
         });
-        WatchHandle::new(hub, backlog)
+        let (table, reader, store) = (Arc::default(), self.reader.clone(), store.clone());
+        let of_hub = pool.clone();
+        let hub = rt::supervise(&rt::thread(), self.clock.clone(), move || {
+            let (pool, pacer) = (of_hub.clone(), pacer.clone());
+            WatchHub::new(Arc::clone(&table), reader.clone(), store.clone(), pool, pacer)
+        });
+        (admission, WatchHandle::new(hub, pool))
     }
 }
 

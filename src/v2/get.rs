@@ -27,6 +27,29 @@ impl Store {
 }
 
 impl Image {
+    /// The nodes that [`Image::get`] would visit, and the bytes of their paths and values. Returns
+    /// `None` if they are more than `nodes_max`.
+    pub fn measure(&self, path: &[u8], recursive: bool, nodes_max: u64) -> Option<(u64, u64)> {
+        let Ok(top) = node::find(&self.root, &path::clean(path), self.index) else {
+            return Some((0, 0));
+        };
+        let (mut nodes, mut bytes) = (1, top.path.len() + top.value().len());
+        let mut directories = vec![top];
+        while let Some(directory) = directories.pop() {
+            for child in directory.children() {
+                nodes += 1;
+                if nodes > nodes_max {
+                    return None;
+                }
+                if !child.is_hidden() {
+                    bytes += child.path.len() + child.value().len();
+                    directories.extend(Some(child).filter(|_| recursive && child.is_dir()));
+                }
+            }
+        }
+        Some((nodes, bytes as u64))
+    }
+
     /// As [`Store::get`], which counts.
     pub fn get(&self, path: &[u8], recursive: bool, now: Time) -> Result<Event, Error> {
         let node = node::find(&self.root, &path::clean(path), self.index)?;

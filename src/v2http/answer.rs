@@ -2,6 +2,7 @@
 
 use crate::actors::handle::tree::Refusal;
 use crate::base::gojson;
+use crate::grpc::admission::AdmissionError;
 use crate::transport::answer::typed;
 use crate::v2::{Code, Error, KEYS};
 use axum::body::Body;
@@ -71,6 +72,18 @@ fn text(why: &Refusal) -> String {
         Refusal::Tree(error) => error.to_string(),
         Refusal::Member(error) => error.text().to_owned(),
     }
+}
+
+/// The response to a request that admission control has rejected, with the gateway's statuses.
+pub(super) fn rejection(error: AdmissionError) -> Response<Body> {
+    let status = match error {
+        AdmissionError::Busy => StatusCode::SERVICE_UNAVAILABLE,
+        AdmissionError::TooLarge { .. } => StatusCode::TOO_MANY_REQUESTS,
+        AdmissionError::ReadPanicked => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    let mut response = refusal(&Error::new(Code::RaftInternal, error.to_string().as_bytes(), 0));
+    *response.status_mut() = status;
+    response
 }
 
 /// Why a request for keys failed; what the tree has no number for is an error of raft.

@@ -1,22 +1,38 @@
 //! `/v2/keys` (etcd v3.5.17 `v2http/client.go` keysHandler).
 
-use super::answer::{json_text, key_refusal, number, refusal};
+use super::answer::{json_text, key_refusal, number, refusal, rejection};
 use super::form::Form;
 use super::request::{KeysRequest, asked};
 use super::{Api, Call};
 use crate::actors::handle::Node as _;
-use crate::actors::handle::tree::Events;
+use crate::actors::handle::tree::{Events, Told};
 use crate::base::clock::{Clock as _, SystemClock};
+use crate::grpc::admission::{AdmissionError, Flow, Permit};
+use crate::mvcc::ReadCost;
 use crate::obs::metrics::metrics;
 use crate::pb::etcdserverpb as rpc;
+use crate::transport::app::PeerInfo;
 use crate::transport::http1::Ended;
-use crate::v2::{Action, Code, Error, Event, Watch};
+use crate::v2::{Action, Code, Error, Event, Image, Time, Watch};
 use axum::body::{Body, Bytes};
 use axum::http::{Method, Request, Response, StatusCode};
 use futures_util::future::select;
 use futures_util::{StreamExt as _, stream};
 use std::convert::Infallible;
 use std::sync::Arc;
+
+/// Memory of a node in a response beside its path and value: its view, and the names in JSON.
+const NODE_OVERHEAD_BYTES: u64 = 256;
+
+/// An event, and its JSON with a line feed.
+type Rendered = (Arc<Event>, Vec<u8>);
+
+fn render(event: Arc<Event>, brief: bool) -> Rendered {
+    let writes = [Action::Set, Action::CompareAndSwap, Action::Create, Action::Update];
+    let mut body = event.client_json(brief && writes.contains(&event.action));
+    body.push(b'\n');
+    (event, body)
+}
 
 impl Api {
     /// `key` is what stands behind `/v2/keys`.
@@ -27,6 +43,7 @@ impl Api {
         request: Request<Body>,
     ) -> Response<Body> {
         let ended = Ended::wait(request.extensions());
+        let flow = Flow::new(None, request.extensions().get::<PeerInfo>(), key);
         let asked = Form::read(request)
             .await
             .map_err(|why| Error::new(Code::InvalidForm, why.as_bytes(), 0))
@@ -60,33 +77,85 @@ impl Api {
         }
         metrics().http_received.with_label_values(&[method]).inc();
         let begun = SystemClock.now();
-        let event = if is_quorum {
-            self.node.apply_to_tree(rpc::Request { method: "QGET".to_owned(), ..request }).await
-        } else if call.reads() {
-            self.node.read_tree(request.path, request.recursive).await.map(Arc::new)
-        } else {
-            self.node.apply_to_tree(request).await
+        let executed = match call.reads() {
+            true => self.read(flow, request, is_quorum).await,
+            false => self.write(flow, request, brief).await,
         };
-        match event {
-            Ok(event) => {
+        match executed {
+            Ok(Ok((rendered, permit))) => {
                 let took = SystemClock.now().duration_since(begun).as_secs_f64();
                 metrics().http_duration.with_label_values(&[method]).observe(took);
-                self.event(&event, brief)
+                self.respond(rendered, permit)
             }
-            Err(why) => failed(&why),
+            Ok(Err(why)) => failed(&why),
+            Err(error) => {
+                let response = rejection(error);
+                let status = response.status();
+                metrics().http_failed.with_label_values(&[method, status.as_str()]).inc();
+                response
+            }
         }
     }
 
-    fn event(&self, event: &Event, brief: bool) -> Response<Body> {
-        let writes = [Action::Set, Action::CompareAndSwap, Action::Create, Action::Update];
-        let mut body = event.client_json(brief && writes.contains(&event.action));
-        body.push(b'\n');
+    /// Admits and executes a read, from this member's tree or, if `is_quorum`, through the log.
+    async fn read(
+        &self,
+        flow: Flow,
+        request: rpc::Request,
+        is_quorum: bool,
+    ) -> Result<Told<(Rendered, Permit)>, AdmissionError> {
+        let (path, recursive) = (request.path.clone(), request.recursive);
+        let image = match is_quorum {
+            true => self.node.tree_image().await,
+            false => self.node.open_tree(path.clone(), recursive).await,
+        };
+        let image = match image {
+            Ok(image) => image,
+            Err(why) => return Ok(Err(why)),
+        };
+        let estimate = move |(image, path): &(Image, Bytes), nodes_max| {
+            let (keys, bytes) = image.measure(path, recursive, nodes_max)?;
+            // The text grows by doubling.
+            let memory_bytes = keys * NODE_OVERHEAD_BYTES + 2 * bytes;
+            Some(ReadCost { keys, scanned_bytes: memory_bytes, memory_bytes })
+        };
+        let subject = (image, path);
+        let cost = self.admission.estimate(&flow, &subject, estimate).await?;
+        let permit = self.admission.admit_read(flow, cost).await?;
+
+        let rendered = if is_quorum {
+            let request = rpc::Request { method: "QGET".to_owned(), ..request };
+            let event = self.node.apply_to_tree(request).await;
+            permit.read(move || Ok(render(event?, false))).await?
+        } else {
+            let ((image, path), now) = (subject, Time::of_day(SystemClock.unix()));
+            permit.read(move || Ok(render(image.get(&path, recursive, now)?.into(), false))).await?
+        };
+        Ok(rendered.map(|rendered| (rendered, permit)))
+    }
+
+    /// Admits and executes a write. Its response repeats the value.
+    async fn write(
+        &self,
+        flow: Flow,
+        request: rpc::Request,
+        brief: bool,
+    ) -> Result<Told<(Rendered, Permit)>, AdmissionError> {
+        let bytes = prost::Message::encoded_len(&request) as u64;
+        let response = ReadCost { memory_bytes: bytes, ..ReadCost::default() };
+        let permit = self.admission.admit_write(flow, bytes, response).await?;
+        let event = self.node.apply_to_tree(request).await;
+        Ok(event.map(|event| (render(event, brief), permit)))
+    }
+
+    fn respond(&self, (event, body): Rendered, mut permit: Permit) -> Response<Body> {
+        permit.executed(body.capacity() as u64);
         let is_new = event.action == Action::Create
             || event.action == Action::Set && event.prev_node.is_none();
         let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
         let mut response = json_text(status, body);
         self.position(&mut response, event.etcd_index);
-        response
+        permit.guard(response, None).map(Body::new)
     }
 
     /// The events as they come: one, or with `stream` all until the client goes or lags too far.

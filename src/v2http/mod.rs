@@ -3,7 +3,7 @@
 //!
 //! What it changes goes through the log as requests that every etcd of the cluster applies, too.
 //! The tree that it reads and watches is this member's (`actors/store/tree.rs`).
-//! Uses: actors, base, http, obs, pb, transport, v2
+//! Uses: actors, base, grpc, http, mvcc, obs, pb, transport, v2
 
 mod answer;
 mod auth;
@@ -15,6 +15,7 @@ mod stats;
 
 use crate::actors::handle::{Core, Node as _};
 use crate::base::clock::{Clock as _, SystemClock};
+use crate::grpc::admission::Admission;
 use crate::http::paths::detour;
 use crate::transport::answer::{Answer, allow, failure, plain};
 use crate::transport::app::PeerInfo;
@@ -38,6 +39,7 @@ const AUTH: &[u8] = b"/v2/auth/";
 
 pub struct Api {
     node: Arc<Core>,
+    admission: Arc<Admission>,
     start: Instant,
     /// Whether the name in a client's certificate is a user.
     certificates: bool,
@@ -73,9 +75,14 @@ impl Call {
 
 impl Api {
     /// The API of `node`, until it is `stopping`; `certificates` is `--client-cert-auth`.
-    pub fn new(node: Arc<Core>, certificates: bool, stopping: Signal) -> Api {
+    pub fn new(
+        node: Arc<Core>,
+        admission: Arc<Admission>,
+        certificates: bool,
+        stopping: Signal,
+    ) -> Api {
         let (start, ensured) = (SystemClock.now(), AtomicBool::new(false));
-        Api { node, start, certificates, ensured, stopping }
+        Api { node, admission, start, certificates, ensured, stopping }
     }
 
     pub fn router(self) -> Router {

@@ -1,6 +1,6 @@
 //! A watch stream between the edge and the hub: what is asked, what is told, how much may wait.
 
-use crate::base::level::{Backlog, Level};
+use crate::base::backpressure::{StreamBuffer, WatchPool};
 use crate::base::limits::{WATCH_JOIN_BYTES_MAX, WATCH_STREAM_RESPONSES_MAX};
 use crate::mvcc::watch::{Delivery, Spec, StreamId, WatchRefusal};
 use crate::obs::metrics::metrics;
@@ -44,11 +44,11 @@ fn events_in(delivery: &Delivery) -> usize {
 }
 
 /// The hub's end of a stream. The channel itself is unbounded; what goes through it is not: events
-/// are bounded by [`Level`], answers by the stream's requests, ends by its watchers.
+/// are bounded by [`StreamBuffer`], answers by the stream's requests, ends by its watchers.
 #[derive(Debug)]
 pub struct Outlet {
     notices: mpsc::UnboundedSender<Notice>,
-    level: Arc<Level>,
+    buffer: Arc<StreamBuffer>,
 }
 
 impl Outlet {
@@ -61,10 +61,10 @@ impl Outlet {
     /// size.
     pub(crate) fn offer(&self, delivery: Delivery) -> bool {
         let (responses, bytes) = (delivery.items.len(), delivery.bytes());
-        if !self.level.fits(responses, bytes) && !self.level.refuse() {
+        if !self.buffer.fits(responses, bytes) && !self.buffer.reject() {
             return false;
         }
-        self.level.add(responses, bytes);
+        self.buffer.add(responses, bytes);
         metrics().pending_events.add(events_in(&delivery) as i64);
         self.send(Notice::Events(delivery));
         true
@@ -110,18 +110,18 @@ pub struct Watching {
     notices: mpsc::UnboundedReceiver<Notice>,
     /// Taken out of the channel behind events that it could not be joined to.
     held: Option<Notice>,
-    level: Arc<Level>,
+    buffer: Arc<StreamBuffer>,
 }
 
 impl Watching {
     /// Opens a stream.
-    pub fn open(stream: StreamId, tell: Tell, backlog: Arc<Backlog>) -> Watching {
+    pub fn open(stream: StreamId, tell: Tell, pool: Arc<WatchPool>) -> Watching {
         let (sender, notices) = mpsc::unbounded_channel();
-        let level = Arc::new(Level::new(WATCH_STREAM_RESPONSES_MAX, backlog));
-        let outlet = Outlet { notices: sender, level: level.clone() };
+        let buffer = Arc::new(StreamBuffer::new(WATCH_STREAM_RESPONSES_MAX, pool));
+        let outlet = Outlet { notices: sender, buffer: buffer.clone() };
         tell(Request { stream, ask: Ask::Open(outlet) });
         metrics().watch_streams.inc();
-        Watching { stream, tell, notices, held: None, level }
+        Watching { stream, tell, notices, held: None, buffer }
     }
 
     /// The stream's number, unlike that of any other of this member's life.
@@ -132,7 +132,7 @@ impl Watching {
     /// Responses and bytes that wait.
     #[cfg(test)]
     pub(crate) fn waiting(&self) -> (usize, usize) {
-        self.level.waiting()
+        self.buffer.waiting()
     }
 
     fn ask(&self, ask: Ask) {
@@ -186,7 +186,7 @@ impl Watching {
         let events = events_in(&delivery);
         metrics().pending_events.sub(events as i64);
         metrics().events.inc_by(events as u64);
-        if self.level.remove(responses, bytes) {
+        if self.buffer.remove(responses, bytes) {
             self.ask(Ask::Drained);
         }
         Some(Notice::Events(delivery))

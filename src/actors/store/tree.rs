@@ -23,6 +23,9 @@ impl StoreActor {
             AskTree::Watch { watch, reply } => {
                 let _ = reply.send(self.watch_tree(watch));
             }
+            AskTree::Image(reply) => {
+                let _ = reply.send(self.replica.state.cluster.tree().image());
+            }
             AskTree::Stats(reply) => {
                 self.forget_tree_watchers();
                 let watchers = self.tree_watchers.len() as u64;

@@ -14,9 +14,10 @@ use crate::actors::feed::{AtOnce, Batch, Events, Fed, Feed};
 use crate::actors::handle::watch::{Ask, EVERY_WATCHER, Notice, Outlet, Request, Tell, Watching};
 use crate::actors::messages::ToStore;
 use crate::actors::rt::{self, Handles, Life, Restartable, Supervised};
+use crate::base::backpressure::WatchPool;
+use crate::base::clock::{Clock as _, SystemClock};
 use crate::base::failpoint;
-use crate::base::level::Backlog;
-use crate::base::light::LIGHT_CALLS;
+use crate::base::pacer::BulkPacer;
 use crate::base::threads;
 use crate::mvcc::Reader;
 use crate::mvcc::backend::BackendError;
@@ -46,13 +47,13 @@ struct PassRead(Result<Outcome, String>);
 pub struct WatchHandle {
     tell: Tell,
     streams: Arc<AtomicU64>,
-    backlog: Arc<Backlog>,
+    pool: Arc<WatchPool>,
 }
 
 impl WatchHandle {
-    pub fn new(hub: WatchHubAddr, backlog: Arc<Backlog>) -> WatchHandle {
+    pub fn new(hub: WatchHubAddr, pool: Arc<WatchPool>) -> WatchHandle {
         let tell = Arc::new(move |request| hub.do_send(request));
-        WatchHandle { tell, streams: Arc::default(), backlog }
+        WatchHandle { tell, streams: Arc::default(), pool }
     }
 
     /// The way for asks, for a node that is none.
@@ -63,7 +64,7 @@ impl WatchHandle {
 
     pub fn open(&self) -> Watching {
         let number = self.streams.fetch_add(1, Ordering::Relaxed);
-        Watching::open(StreamId(number), self.tell.clone(), self.backlog.clone())
+        Watching::open(StreamId(number), self.tell.clone(), self.pool.clone())
     }
 }
 
@@ -130,7 +131,8 @@ pub struct WatchHub {
     table: Arc<Mutex<Table>>,
     reader: Reader,
     store: Recipient<ToStore>,
-    backlog: Arc<Backlog>,
+    pool: Arc<WatchPool>,
+    pacer: Arc<BulkPacer>,
     /// Whether events are told, or about to be; `None` if only an earlier life knew.
     watches: Option<bool>,
 }
@@ -144,14 +146,15 @@ impl WatchHub {
         table: Arc<Mutex<Table>>,
         reader: Reader,
         store: Recipient<ToStore>,
-        backlog: Arc<Backlog>,
+        pool: Arc<WatchPool>,
+        pacer: Arc<BulkPacer>,
     ) -> WatchHub {
         let watches = {
             let mut table = table.lock();
             table.watchers.recover();
             (table.epoch == 0).then_some(false)
         };
-        WatchHub { table, reader, store, backlog, watches }
+        WatchHub { table, reader, store, pool, pacer, watches }
     }
 
     /// What every message may have made due.
@@ -174,11 +177,25 @@ impl WatchHub {
         let compact_revision = self.reader.compact_revision();
         let ended = table.watchers.compacted(compact_revision);
         tell_ended(&table, ended, compact_revision);
-        if let Some(pass) = table.watchers.start_pass(self.backlog.room()) {
+        if let Some(pass) = table.watchers.start_pass(self.pool.free_bytes()) {
             read(pass, self.reader.clone(), life.address());
         }
         metrics().watchers.set(table.watchers.count() as i64);
         metrics().slow_watchers.set(table.watchers.lagging() as i64);
+    }
+
+    /// Delivers what a pass over the history has read.
+    fn finish_pass(&mut self, outcome: Outcome, life: &mut Life<'_, Self>) {
+        {
+            let table = &mut *self.table.lock();
+            let compact_revision = outcome.compacted();
+            let outlets = &table.outlets;
+            let ended = table.watchers.finish_pass(outcome, &mut |stream, delivery| {
+                outlets.get(&stream).is_none_or(|outlet| outlet.offer(delivery))
+            });
+            tell_ended(table, ended, compact_revision);
+        }
+        self.follow_up(life);
     }
 
     fn feed(&mut self, fed: Fed) {
@@ -258,9 +275,6 @@ fn read(pass: Pass, reader: Reader, hub: WatchHubAddr) {
             Ok(Err(BackendError(reason))) => Err(reason),
             Err(panic) => Err(rt::panic_text(panic.as_ref())),
         };
-        if outcome.as_ref().is_ok_and(|outcome| outcome.is_piece) {
-            LIGHT_CALLS.leave_room();
-        }
         hub.do_send(PassRead(outcome));
     }));
 }
@@ -300,15 +314,11 @@ impl Handles<PassRead> for WatchHub {
                 return;
             }
         };
-        {
-            let table = &mut *self.table.lock();
-            let compact_revision = outcome.compacted();
-            let outlets = &table.outlets;
-            let ended = table.watchers.finish_pass(outcome, &mut |stream, delivery| {
-                outlets.get(&stream).is_none_or(|outlet| outlet.offer(delivery))
-            });
-            tell_ended(table, ended, compact_revision);
+        match outcome.is_piece.then(|| self.pacer.after_chunk(SystemClock.now())).flatten() {
+            Some(pause) => {
+                life.later(pause, |hub, life| hub.finish_pass(outcome, life));
+            }
+            None => self.finish_pass(outcome, life),
         }
-        self.follow_up(life);
     }
 }

@@ -92,12 +92,13 @@ impl World {
                 Arc::clone(&table),
                 reader.clone(),
                 hub_store.clone(),
-                Backlog::new(usize::MAX),
+                WatchPool::new(usize::MAX),
+                Arc::default(),
             )
         });
         World {
             store,
-            streams: WatchHandle::new(hub.clone(), Backlog::new(usize::MAX)),
+            streams: WatchHandle::new(hub.clone(), WatchPool::new(usize::MAX)),
             hub,
             index: 0,
         }

@@ -10,12 +10,14 @@
 mod read;
 mod scan;
 mod strict;
+mod transcode;
 mod write;
 
 pub use read::message as read;
 pub use scan::{Scanned, Scanner, TEXT_BYTES_MAX, Tape};
 pub use strict::message as read_strictly;
-pub use write::{Malformed, message as write, plain_message as write_plain};
+pub use transcode::Transcoder;
+pub use write::{Malformed, Push, message as write, plain_message as write_plain};
 
 #[cfg(test)]
 mod tests;

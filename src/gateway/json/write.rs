@@ -29,7 +29,7 @@ enum Raw<'a> {
 type Fields<'a> = Vec<(usize, Raw<'a>)>;
 
 /// Appends a string.
-type Push = fn(&mut String, &[u8]);
+pub type Push = fn(&mut String, &[u8]);
 
 /// Appends a message as JSON to `out`.
 pub fn message(schema: &Message, wire: &[u8], out: &mut String) -> Result<(), Malformed> {
@@ -39,6 +39,26 @@ pub fn message(schema: &Message, wire: &[u8], out: &mut String) -> Result<(), Ma
 /// The same, but what HTML takes for markup stands as it is.
 pub fn plain_message(schema: &Message, wire: &[u8], out: &mut String) -> Result<(), Malformed> {
     object(schema, wire, &mut Vec::new(), gojson::push_plain_string, out)
+}
+
+/// Appends the values of the one field in `wire`, unless it is zero. `begin` is called before each.
+pub(super) fn field(
+    schema: &'static Message,
+    wire: &[u8],
+    push: Push,
+    out: &mut String,
+    mut begin: impl FnMut(&'static Field, &mut String),
+) -> Result<(), Malformed> {
+    let mut found = Vec::new();
+    find(schema, wire, &mut found)?;
+    for at in 0..found.len() {
+        let (field, raw) = (&schema.0[found[at].0], found[at].1);
+        if field.is_list || field.oneof.is_some() || !is_zero(field, raw) {
+            begin(field, out);
+            value(field, raw, &mut found, push, out)?;
+        }
+    }
+    Ok(())
 }
 
 fn object<'a>(

@@ -1,7 +1,7 @@
 //! The responses that wait for one client. They are bounded: while there are too many its watchers
 //! lag, and go on from where they were once the client has read most of them.
 
-use crate::base::level::{Backlog, Level};
+use crate::base::backpressure::{StreamBuffer, WatchPool};
 use crate::base::limits::WATCH_STREAM_RESPONSES_MAX;
 use crate::pb::etcdserverpb::WatchResponse;
 use std::sync::Arc;
@@ -13,13 +13,13 @@ type Item = Result<WatchResponse, Status>;
 /// Where responses go in.
 pub(super) struct Outlet {
     queue: mpsc::UnboundedSender<Item>,
-    level: Arc<Level>,
+    buffer: Arc<StreamBuffer>,
 }
 
 /// Where the client's stream takes them.
 pub(super) struct Inlet {
     queue: mpsc::UnboundedReceiver<Item>,
-    level: Arc<Level>,
+    buffer: Arc<StreamBuffer>,
 }
 
 pub(super) fn queue() -> (Outlet, Inlet) {
@@ -28,8 +28,8 @@ pub(super) fn queue() -> (Outlet, Inlet) {
 
 pub(super) fn queue_of(responses_max: usize) -> (Outlet, Inlet) {
     let (sender, receiver) = mpsc::unbounded_channel();
-    let level = Arc::new(Level::new(responses_max, Backlog::new(usize::MAX)));
-    (Outlet { queue: sender, level: level.clone() }, Inlet { queue: receiver, level })
+    let buffer = Arc::new(StreamBuffer::new(responses_max, WatchPool::new(usize::MAX)));
+    (Outlet { queue: sender, buffer: buffer.clone() }, Inlet { queue: receiver, buffer })
 }
 
 fn bytes(response: &WatchResponse) -> usize {
@@ -39,12 +39,12 @@ fn bytes(response: &WatchResponse) -> usize {
 impl Outlet {
     /// No more events, for now.
     pub fn is_full(&self) -> bool {
-        !self.level.fits(1, 0)
+        !self.buffer.fits(1, 0)
     }
 
     /// A response, also when it is full: answers to requests are as many as these.
     pub fn push(&self, response: WatchResponse) {
-        self.level.add(1, bytes(&response));
+        self.buffer.add(1, bytes(&response));
         // A client that has gone is about to be forgotten.
         let _ = self.queue.send(Ok(response));
     }
@@ -56,7 +56,7 @@ impl Outlet {
 
     /// Notes that a watcher lags. Whether it can go on already: the client may just have read all.
     pub fn lag(&self) -> bool {
-        self.level.refuse()
+        self.buffer.reject()
     }
 }
 
@@ -65,7 +65,7 @@ impl Inlet {
     pub async fn next(&mut self) -> Option<(Item, bool)> {
         let item = self.queue.recv().await?;
         let can_go_on = match &item {
-            Ok(response) => self.level.remove(1, bytes(response)),
+            Ok(response) => self.buffer.remove(1, bytes(response)),
             Err(_) => false,
         };
         Some((item, can_go_on))
@@ -73,6 +73,6 @@ impl Inlet {
 
     /// Whether the client should be asked for nothing more until it has read.
     pub fn is_full(&self) -> bool {
-        !self.level.fits(1, 0)
+        !self.buffer.fits(1, 0)
     }
 }

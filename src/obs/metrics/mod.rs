@@ -307,6 +307,12 @@ table! {
     certificate_expiry: IntGaugeVec = "rusd_certificate_expiry_timestamp_seconds", "When the first of the certificates in a file ends.", labels["file"];
     peer_clock_offset: GaugeVec = "rusd_peer_clock_offset_seconds", "By how much a peer's clock is ahead at least; negative if it is behind.", labels["To"];
     memory_refusals: IntCounterVec = "rusd_memory_refusals_total", "Calls refused for want of memory: others had it (busy), or nobody may have so much.", labels["reason"];
+    admission_used: GaugeVec = "rusd_admission_used_bytes", "Bytes that admitted requests hold in a pool.", labels["pool"];
+    admission_limit: GaugeVec = "rusd_admission_limit_bytes", "Bytes of memory that a pool has.", labels["pool"];
+    admission_queued: GaugeVec = "rusd_admission_queued_requests", "Requests that wait in a pool's queue.", labels["pool"];
+    admission_wait: HistogramVec = "rusd_admission_wait_seconds", "Time in a pool's queue, of the requests that had to wait.", labels["pool"], buckets(0.0001, 4.0, 9);
+    admission_resets: IntCounterVec = "rusd_admission_resets_total", "Responses that were reset: past their deadline, stalled while others waited, or pinning too much storage.", labels["reason"];
+    admission_pinned: Gauge = "rusd_admission_pinned_bytes", "Bytes of storage that the oldest list or client snapshot keeps from being reused.";
     log_lines_dropped: IntCounter = "rusd_log_lines_dropped_total", "Log lines that were dropped, since nobody took them.";
     // The handler of this page.
     promhttp_requests: IntCounterVec = "promhttp_metric_handler_requests_total", "Scrapes by status code.", labels["code"];

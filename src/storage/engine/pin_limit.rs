@@ -20,9 +20,8 @@ const LIMIT_MIN_DIVISOR: u64 = 8;
 const LIMIT_BYTES_MAX: u64 = 1 << 30;
 /// A view that has pinned more bytes than this is over the limit when the disk is nearly full.
 const NEGLIGIBLE_BYTES: u64 = 1 << 20;
-/// Margins of free disk space (`storage/space.rs`) that pins must leave: twice as many as those
-/// below which the member raises NOSPACE.
-const DISK_MARGINS: u64 = 8;
+/// Margins of free disk space that pins must leave, so that the disk never counts as full.
+const DISK_MARGINS: u64 = 2 * space::RESERVE_MARGINS;
 
 /// Counters of the engine from which a [`PinMeter`] derives its reading.
 #[derive(Debug, Default)]

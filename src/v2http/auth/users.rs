@@ -161,7 +161,7 @@ impl Users<'_> {
     }
 
     async fn read(&self, path: &str) -> Told<Event> {
-        self.api.node.read_tree(format!("{ROOT_DIR}/{path}").into(), false).await
+        self.api.node.read_tree(format!("{ROOT_DIR}/{path}").into()).await
     }
 
     /// Names of users or roles, in order; none if there never was one.

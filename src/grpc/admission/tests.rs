@@ -1,0 +1,188 @@
+//! Seeded property tests of the policy. Real clients are in `tests/it/process/admission.rs`.
+
+use super::{policy::*, queue::FlowKey, throttle::WriteThrottle, *};
+use crate::base::fuzz::{Dice, rounds};
+use crate::base::limits::CHECKPOINT_LAG_BYTES;
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+const MIB: u64 = 1 << 20;
+
+fn random_claim(policy: &Policy, dice: &mut Dice) -> Option<Claim> {
+    let scale = dice.below(28);
+    let bytes = dice.below(1 << scale);
+    match dice.below(6) {
+        0 => Some(Claim::worker(bytes)),
+        1 => Some(Claim::proposal(bytes)),
+        2 => Some(Claim::memory(Pool::Snapshot, MIB)),
+        3 => policy.write_claim(bytes, dice.below(20 * MIB)).ok(),
+        _ => policy.read_claim(bytes).ok(),
+    }
+}
+
+/// Clients arrive, stall, go on and vanish in any phase.
+#[test]
+fn policy_keeps_its_budget_and_leaks_nothing() {
+    rounds("policy_keeps_its_budget_and_leaks_nothing", 200, |dice| {
+        let (mut policy, mut now) = (Policy::new(96 * MIB, 2), Instant::now());
+        let mut ticked_at = now;
+        let mut queued: BTreeMap<TicketId, (Claim, Instant)> = BTreeMap::new();
+        // With the bytes overdrawn, and since when the response has stalled.
+        let mut granted: BTreeMap<TicketId, (Claim, u64, Option<Instant>)> = BTreeMap::new();
+        for _ in 0..300 {
+            let all: Vec<TicketId> = queued.keys().chain(granted.keys()).copied().collect();
+            let id = all.get(dice.below(all.len() as u64 + 1) as usize).copied().unwrap_or(0);
+            let memory =
+                granted.get_mut(&id).filter(|(claim, ..)| Pool::MEMORY.contains(&claim.pool));
+            match (dice.below(10), memory) {
+                (0 | 1, _) => {
+                    policy.release(id, now);
+                    let _ = (queued.remove(&id), granted.remove(&id));
+                }
+                (2, Some((claim, overdrawn, _))) => {
+                    *overdrawn += dice.below(MIB);
+                    policy.grow(id, claim.size + *overdrawn);
+                }
+                (3 | 4, Some((.., stalled))) => {
+                    *stalled = Some(now).filter(|_| dice.below(3) > 0);
+                    policy.begin_response(id, None, now);
+                    policy.set_stalled_since(id, *stalled);
+                }
+                (5, _) => {
+                    now += Duration::from_millis(dice.below(1500));
+                    policy.tick(now);
+                    ticked_at = now;
+                }
+                _ => {
+                    let Some(claim) = random_claim(&policy, dice) else { continue };
+                    let flow = (dice.below(3), dice.below(3));
+                    queued.insert(policy.request(flow, claim, now, now), (claim, now));
+                }
+            }
+            for (id, event) in policy.take_events().collect::<Vec<_>>() {
+                match event {
+                    Event::Granted(..) => {
+                        granted.insert(id, (queued.remove(&id).unwrap().0, 0, None));
+                    }
+                    Event::Rejected(pool, wait) => {
+                        assert!(
+                            Pool::MEMORY.contains(&pool) && wait >= MEMORY_WAIT_MAX,
+                            "{event:?}"
+                        );
+                        queued.remove(&id).unwrap();
+                    }
+                    Event::Reset(_) => {
+                        let (claim, _, stalled) = granted[&id];
+                        let stall = now - stalled.expect("it was moving");
+                        assert!(
+                            stall.as_secs() >= if claim.pool == Pool::Snapshot { 31 } else { 3 }
+                        );
+                        assert!(policy.usage(claim.pool).queued_requests > 0, "it hurt nobody");
+                    }
+                }
+            }
+            for (claim, since) in queued.values().filter(|(claim, _)| claim.pool != Pool::Worker) {
+                assert!(ticked_at < *since + MEMORY_WAIT_MAX, "{claim:?} waits without end");
+            }
+            for pool in Pool::ALL {
+                let held = granted.values().filter(|(claim, ..)| claim.pool == pool);
+                let (admitted, overdrawn) =
+                    held.fold((0, 0), |sum, (claim, more, _)| (sum.0 + claim.size, sum.1 + more));
+                assert_eq!(policy.usage(pool).used, admitted + overdrawn);
+                assert!(admitted <= policy.usage(pool).capacity, "{pool:?} is over its budget");
+            }
+        }
+        queued.keys().chain(granted.keys()).for_each(|id| policy.release(*id, now));
+        assert!(policy.is_idle());
+    });
+}
+
+/// Bytes served to each caller, if each repeats its read `(flow, bytes, at a time)` without end.
+/// The prefix `u64::MAX` stands for a new one each time.
+fn served(callers: &[(FlowKey, u64, u64)]) -> Vec<u64> {
+    let (mut policy, now) = (Policy::new(0, 1), Instant::now());
+    let (mut owners, mut served) = (BTreeMap::new(), vec![0; callers.len()]);
+    let mut running = std::collections::VecDeque::new();
+    let mut idle: Vec<usize> =
+        (0..callers.len()).flat_map(|at| vec![at; callers[at].2 as usize]).collect();
+    for step in 0..4_000 {
+        for at in idle.drain(..) {
+            let ((client, prefix), bytes, _) = callers[at];
+            let flow = (client, if prefix == u64::MAX { 1_000 * step + at as u64 } else { prefix });
+            owners.insert(policy.request(flow, Claim::worker(bytes), now, now), at);
+        }
+        running.extend(policy.take_events().map(|(id, _)| id));
+        let id = running.pop_front().expect("a worker is never idle while reads wait");
+        served[owners[&id]] += callers[owners[&id]].1;
+        idle.push(owners[&id]);
+        policy.release(id, now);
+    }
+    served
+}
+
+fn assert_equal_service(served: &[u64]) {
+    let (least, most) = (served.iter().min().unwrap(), served.iter().max().unwrap());
+    assert!(2 * most <= 3 * least, "{served:?}");
+}
+
+#[test]
+fn flows_get_equal_bytes_whatever_their_reads_and_concurrency() {
+    rounds("flows_get_equal_bytes_whatever_their_reads_and_concurrency", 20, |dice| {
+        // Enough flows that they compete for the workers, and are not bound by their windows.
+        let (by_client, count) = (dice.below(2), 30 + dice.below(20));
+        let mut caller =
+            |n| ((n * by_client, n), CHUNK_BYTES + dice.below(2 * CHUNK_BYTES), 2 + dice.below(30));
+        assert_equal_service(&served(&(0..count).map(&mut caller).collect::<Vec<_>>()));
+    });
+}
+
+#[test]
+fn neither_more_prefixes_nor_new_ones_starve_others() {
+    let one_each = (1..12).map(|client| ((client, 0), MIB, 1));
+    let callers: Vec<_> = one_each.chain((0..40).map(|prefix| ((0, prefix), MIB, 1))).collect();
+    let bytes = served(&callers);
+    assert_equal_service(&bytes[11..]);
+    assert!(bytes[11..].iter().sum::<u64>() <= 2 * bytes[0], "{bytes:?}");
+
+    let newcomers = (0..30).map(|_| ((0, u64::MAX), CHUNK_BYTES, 1));
+    assert_equal_service(&served(&newcomers.chain([((0, 0), MIB, 1)]).collect::<Vec<_>>()));
+}
+
+#[test]
+fn proposal_window_holds_back_only_its_own_flow_and_not_for_long() {
+    let (mut policy, now) = (Policy::new(0, 1), Instant::now());
+    let mut granted = |flows: &mut dyn Iterator<Item = FlowKey>| {
+        flows.for_each(|flow| _ = policy.request(flow, Claim::proposal(MIB), now, now));
+        policy.take_events().count()
+    };
+    assert_eq!(granted(&mut (0..20).map(|_| (0, 0))), 2);
+    assert_eq!(granted(&mut (1..21).map(|prefix| (0, prefix))), 6);
+    assert_eq!(granted(&mut [(1, 0)].into_iter()), 1);
+    policy.tick(now + WRITE_WAIT_MAX);
+    assert_eq!(policy.take_events().filter(|(_, e)| matches!(e, Event::Granted(..))).count(), 32);
+}
+
+#[test]
+fn throttle_slows_a_flow_as_the_checkpoint_lags() {
+    let start = Instant::now();
+    let seconds_per_gib = |lag| {
+        let mut throttle = WriteThrottle::default();
+        let write = |now, _| now + throttle.admit((0, 0), MIB, lag, now).0;
+        ((0..=1024).fold(start, write) - start).as_secs_f64().round()
+    };
+    let lag = CHECKPOINT_LAG_BYTES;
+    let lags = [lag - 1, lag, lag + 128 * MIB, u64::MAX];
+    assert_eq!(lags.map(seconds_per_gib), [0.0, 16.0, 64.0, 1024.0]);
+
+    let mut throttle = WriteThrottle::default();
+    let last = (0..100).map(|_| throttle.admit((0, 0), MIB, u64::MAX, start)).last();
+    assert_eq!(last, Some((WRITE_WAIT_MAX, false)));
+    assert_eq!(throttle.admit((0, 1), 1000, u64::MAX, start), (Duration::ZERO, true));
+}
+
+#[test]
+fn prefix_is_the_first_two_folders() {
+    let keys = ["/registry/pods/default/a", "/registry/po", "a/b/c/", "/k", ""];
+    let prefixes = keys.map(|key| Flow::new(None, None, key.as_bytes()).prefix);
+    assert_eq!(prefixes, ["/registry/pods/", "/registry/", "a/b/", "", ""]);
+}
