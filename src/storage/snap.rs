@@ -269,7 +269,7 @@ pub fn newest(dir: &Path, recorded: &[(u64, u64)]) -> Result<Option<Snap>, SnapE
         let bytes = match std::fs::read(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                tracing::warn!(path = %path.display(), %error, "passed over an unreadable snapshot");
+                tracing::warn!(path = %path.display(), %error, "skipped an unreadable snapshot");
                 continue;
             }
             Err(source) => return Err(SnapError::Io { path, source }),

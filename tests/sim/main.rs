@@ -179,7 +179,7 @@ fn finds_twice(bug: Bug, first: [u64; 2], kinds: &[&str]) {
 fn a_vote_that_is_not_saved_is_found() {
     finds_twice(
         Bug::VoteNotSaved,
-        [1, 1],
+        [47, 51],
         &["election safety", "log matching", "leader completeness", "members"],
     );
 }
@@ -201,12 +201,12 @@ fn a_save_that_is_not_awaited_is_found() {
 
 #[test]
 fn a_read_context_that_is_used_again_is_found() {
-    finds_twice(Bug::ReadContextReused, [741, 11_239], &["stale read", "members"]);
+    finds_twice(Bug::ReadContextReused, [1_003, 13_210], &["stale read", "members"]);
 }
 
 #[test]
 fn a_deposed_leaders_revoke_is_found() {
-    finds_twice(Bug::RevokesByAnyone, [78, 9_236], &["before its time"]);
+    finds_twice(Bug::RevokesByAnyone, [309, 9_853], &["before its time"]);
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn a_snapshot_that_forgets_leases_is_found() {
 
 #[test]
 fn entries_that_overtake_a_snapshot_are_found() {
-    finds_twice(Bug::EntriesNotHeld, [1, 1], &["order"]);
+    finds_twice(Bug::EntriesNotHeld, [4, 61], &["order"]);
 }
 
 #[test]
@@ -256,12 +256,12 @@ fn members_that_are_not_written_down_are_found() {
 
 #[test]
 fn an_old_permission_is_found() {
-    finds(Bug::PermissionsKept, 147, |plan| plan.users, &["permission"]);
+    finds(Bug::PermissionsKept, 883, |plan| plan.users, &["permission"]);
 }
 
 #[test]
 fn a_commit_before_its_entries_is_found() {
-    finds(Bug::CommitBeforeEntries, 117, |plan| plan.gathers, &["the log ends at"]);
+    finds(Bug::CommitBeforeEntries, 183, |plan| plan.gathers, &["the log ends at"]);
 }
 
 #[test]

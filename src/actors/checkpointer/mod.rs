@@ -92,7 +92,7 @@ pub enum Replacement {
     /// go of what the member had, and a start goes on from what is on the disk.
     Snapshot(u64),
     /// Another member's, for a store that was given up. If that fails there may be another.
-    Store(Received, CatchUp),
+    Store(Box<Received>, CatchUp),
 }
 
 /// What the thread is told.

@@ -189,7 +189,7 @@ impl StoreActor {
             && let Some(catch_up) = self.replica.exchange(fetched.index)
         {
             self.require_verification(fetched.donor);
-            let replacement = Replacement::Store(fetched.file, catch_up);
+            let replacement = Replacement::Store(Box::new(fetched.file), catch_up);
             self.snapshots.trigger.install(replacement, ctx.address().recipient());
             return Stage::Idle;
         }

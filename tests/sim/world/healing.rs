@@ -30,7 +30,7 @@ impl World {
             let node = self.nodes.get_mut(&id).expect("an id of ours");
             node.disk.cut(&mut self.chance);
             // An engine that is ahead of the log would give the cut away.
-            node.engine = Arc::default();
+            (node.engine, node.applied_before) = (Arc::default(), 0);
         } else if self.nodes.values().all(|node| node.gone || !node.damaged) && self.has_copy(id) {
             self.say(|| format!("the store of {id} is damaged"));
             let node = self.nodes.get_mut(&id).expect("an id of ours");
