@@ -40,6 +40,10 @@ want cc gcc libc6-dev
 want curl curl ca-certificates
 if [[ $verb != run ]]; then has_go || packages+=(golang-go); fi
 if [[ $verb == packages ]]; then want python3 python3; fi
+if [[ $verb == power-cut ]]; then
+  want mkfs.ext4 e2fsprogs
+  want mkfs.xfs xfsprogs
+fi
 if command -v apt-get >/dev/null; then
   if ((${#packages[@]})) || ! has_rust; then apt_get update; fi
   read -ra rust <<<"$(has_rust || packaged_rust)"
