@@ -145,6 +145,10 @@ fn measures(seen: &Seen, status: &rpc::StatusResponse) -> Vec<Finding> {
         );
         all.push((Urgency::Soon, text));
     }
+    if value("rusd_disk_full") > 0.0 {
+        let next = "Free some space outside its data directory; it recovers by itself";
+        all.push((Urgency::Now, format!("the disk of {name} is full. {next}")));
+    }
     if value("rusd_store_damaged") > 0.0 {
         let next = "Unless it has another member's within minutes, replace it or restore a backup";
         all.push((Urgency::Now, format!("the store of {name} is damaged or wrong. {next}")));
@@ -259,6 +263,7 @@ mod tests {
         finds("now a certificate in a has ended", |_, survey| survey.now = 30 * DAY_SECONDS + 1);
         finds("soon m1 has 90 %", |m1, _| measure(m1, "etcd_server_quota_backend_bytes", 100.0));
         finds("soon the disk of m1 is slow", |m1, _| measure(m1, &format!("{SYNCS}_count"), 50.0));
+        finds("now the disk of m1 is full", |m1, _| measure(m1, "rusd_disk_full", 1.0));
         finds("soon the clock of m1 is at least 5 s", |m1, _| {
             m1.page.as_mut().unwrap().clock = Some(5.0..6.1)
         });
