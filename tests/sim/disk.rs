@@ -257,6 +257,11 @@ impl Engine {
         self.batches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// As if nothing had ever been flushed.
+    pub fn forget_flushes(&self) {
+        self.flushed.store(0, Ordering::Relaxed);
+    }
+
     /// What a crash leaves: everything but some of the newest batches.
     pub fn after_crash(&self, chance: &mut Chance) -> Engine {
         let batches = self.batches();

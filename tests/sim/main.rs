@@ -240,7 +240,7 @@ fn members_that_begin_where_the_store_does_are_found() {
 
 #[test]
 fn members_that_the_transport_does_not_hear_of_are_found() {
-    finds(Bug::PeersForgotten, 1_671, |plan| plan.churn && plan.snapshots, &["liveness"]);
+    finds(Bug::PeersForgotten, 2_309, |plan| plan.churn && plan.snapshots, &["liveness"]);
 }
 
 #[test]

@@ -97,6 +97,11 @@ impl World {
         let now = self.now;
         let node = self.nodes.get_mut(&id).expect("an id of ours");
         node.disk.crash(now, &mut self.chance);
+        if self.bug == Some(Bug::MembersNotSecured) {
+            // The store's record of a change would make up for the log's.
+            node.engine.forget_flushes();
+            node.applied_before = 0;
+        }
         node.engine = Arc::new(node.engine.after_crash(&mut self.chance));
         let pause = self.chance.between(100, longest);
         self.after(pause, Event::Start(id));
