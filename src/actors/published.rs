@@ -43,6 +43,9 @@ pub struct Published {
     /// Index of the entry that gave the cluster an older version; 0: none, or there is a snapshot
     /// behind it.
     version_fell_at: AtomicU64,
+    /// The cluster version came from a restored database, and this member has not proposed it yet.
+    /// Members that run 3.5 learn it only from an entry.
+    pub owes_version_entry: AtomicBool,
     ticked_at: ArcSwap<Option<Instant>>,
     leader_changed_at: ArcSwap<Option<Instant>>,
     leader_changes: AtomicU64,
@@ -98,6 +101,7 @@ impl Published {
             downgrade: ArcSwap::default(),
             outdated: AtomicU64::new(0),
             version_fell_at: AtomicU64::new(0),
+            owes_version_entry: AtomicBool::new(false),
             ticked_at: ArcSwap::default(),
             leader_changed_at: ArcSwap::default(),
             leader_changes: AtomicU64::new(0),

@@ -80,6 +80,8 @@ pub struct Booted {
     pub newest_limited_change: u64,
     /// See [`Recovery::version_fell_at`].
     pub version_fell_at: u64,
+    /// The cluster version is from the database, and no entry has set it.
+    pub has_restored_version: bool,
     /// Holds etcd's lock.
     pub checkpoint: Checkpoint,
     /// Held for its own.
@@ -153,6 +155,7 @@ fn recover(config: &Config, ask: &dyn Ask, given_up: Option<String>) -> Result<B
         wal = leave_alone(config, wal, &wal_dir, member, &mut recovery, &state.cluster)?;
         feed(&wal.reader(), &mut recovery, &mut state)?;
     }
+    let has_restored_version = adopt_restored_version(&mut state);
     state.machine.flush_position();
     let hard_state = recovery.hard_state();
     let commit = hard_state.commit;
@@ -194,6 +197,7 @@ fn recover(config: &Config, ask: &dyn Ask, given_up: Option<String>) -> Result<B
         newest_v2: recovery.newest_v2(),
         newest_limited_change: recovery.newest_limited_change(),
         version_fell_at: recovery.version_fell_at(),
+        has_restored_version,
         log: recovery.finish(&state, catchup_entries(config)),
         state,
         checkpoint,
@@ -243,7 +247,6 @@ fn recover_store(
         feed(wal.reader(), &mut recovery, &mut state)?;
         // The engine may have had entries that the log did not know to be committed.
         preflight::admit(config, &state)?;
-        adopt_restored_version(&mut state);
         Ok((engine, state, recovery))
     };
     recover().inspect_err(|_| drop(new_engine.map(std::fs::remove_dir_all)))
@@ -251,19 +254,19 @@ fn recover_store(
 
 /// Takes the cluster version from the database if no entry has set one, as after a restore. An etcd
 /// 3.6 or 3.7 does so (v3.7.4 `membership/cluster.go` UnsafeLoad), and as leader proposes none.
-fn adopt_restored_version(state: &mut Agreed) {
+/// Returns whether it did.
+fn adopt_restored_version(state: &mut Agreed) -> bool {
     if !release::minor().reads_version_from_database || state.cluster.members().version().is_some()
     {
-        return;
+        return false;
     }
     let fits = |ver: &String| {
         version::admit(Some(ver), state.machine.downgrade()).is_ok()
             && version::skipped(ver).is_none()
     };
-    if let Some(ver) = state.machine.cluster_version().filter(fits) {
-        let cluster_version_set = Some(ClusterVersionSetRequest { ver });
-        state.cluster.apply_v3(&InternalRaftRequest { cluster_version_set, ..Default::default() });
-    }
+    let Some(ver) = state.machine.cluster_version().filter(fits) else { return false };
+    let cluster_version_set = Some(ClusterVersionSetRequest { ver });
+    state.cluster.apply_v3(&InternalRaftRequest { cluster_version_set, ..Default::default() })
 }
 
 /// Has the log of an only voter begin after its database, which is ahead of it, as if a leader had

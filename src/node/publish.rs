@@ -20,6 +20,7 @@ use crate::transport::rafthttp;
 use crate::transport::tls::Connector;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -199,11 +200,14 @@ async fn decide_version(core: &Core, connector: &Connector) {
     let decided = version(core.cluster_version().as_deref());
     let lowest = lowest_version(core, connector).await;
     let downgrade = version(core.shared.downgrade().as_deref());
-    let Some(wanted) = version::next(Rule::of_release(), decided, lowest, downgrade) else {
-        return;
-    };
+    let owed = decided.filter(|_| core.shared.owes_version_entry.load(Ordering::Relaxed));
+    let next = version::next(Rule::of_release(), decided, lowest, downgrade);
+    let Some(wanted) = next.or(owed) else { return };
     match set_version(core, wanted).await {
-        Ok(_) => tracing::info!("cluster-version" = %wanted, "set the cluster version"),
+        Ok(_) => {
+            core.shared.owes_version_entry.store(false, Ordering::Relaxed);
+            tracing::info!("cluster-version" = %wanted, "set the cluster version");
+        }
         Err(error) => tracing::warn!(?error, "failed to update cluster version"),
     }
 }

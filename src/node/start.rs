@@ -138,6 +138,8 @@ pub async fn start(
     // What stands in the log before the snapshot was not read.
     let outdated = booted.snapshot_index.max(booted.newest_v2).max(booted.newest_limited_change);
     base.shared.publish_outdated(outdated);
+    let owes_entry = &base.shared.owes_version_entry;
+    owes_entry.store(booted.has_restored_version, std::sync::atomic::Ordering::Relaxed);
     if booted.version_fell_at > 0 {
         trigger.insist();
         base.shared.version_fell(booted.version_fell_at);
