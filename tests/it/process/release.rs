@@ -83,6 +83,9 @@ async fn up_to_3_7_and_down_again() {
         member.run("").await;
         assert_eq!(versions(&member).await, told);
         member.until(over, async || member.log().matches(over).count() > ended).await;
+        // That line precedes the entry which ends the downgrade.
+        let is_over = async || member.status().await.downgrade_info.is_none_or(|d| !d.enabled);
+        member.until("the end of the downgrade", is_over).await;
     }
     let read = rpc::RangeRequest { key: "a".into(), ..Default::default() };
     assert_eq!(member.kv().range(read).await.unwrap().into_inner().count, 1);
