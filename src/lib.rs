@@ -1,28 +1,20 @@
-//! rusd: an etcd 3.5 drop-in. The layers, from the bottom: `base`, `pb`; the pure core (`raft`,
-//! `mvcc`, `lease`, `auth`, `v2`, `cluster`, `apply`, `replica`); `storage`; `transport`; `actors`;
-//! the edges (`http`, `v2http`, `grpc`, `gateway`, `grpcproxy`); `history`, a client; `node` and
-//! `cli` above them. An import may only point down.
-//! Uses: nothing
+//! The rusd server, a drop-in replacement for etcd: the [`actors`] that own a member's state, the
+//! protocols that clients use ([`grpc`], [`gateway`], [`http`], [`v2http`], [`grpcproxy`]), and
+//! [`node`], which starts and stops a member.
+//!
+//! The lower layers are the crates in `crates/`, and are re-exported here. This crate never
+//! decides what an entry does to the store, and defines no disk format.
 
 pub mod actors;
-pub mod apply;
-pub mod auth;
-pub mod base;
-pub mod cli;
-pub mod cluster;
 pub mod gateway;
 pub mod grpc;
 pub mod grpcproxy;
-pub mod history;
 pub mod http;
-pub mod lease;
-pub mod mvcc;
 pub mod node;
-pub mod obs;
-pub mod pb;
-pub mod raft;
-pub mod replica;
-pub mod storage;
-pub mod transport;
-pub mod v2;
+mod reexports;
 pub mod v2http;
+
+pub use reexports::{
+    apply, auth, base, cli, cluster, history, lease, mvcc, obs, pb, raft, replica, storage,
+    transport, v2,
+};

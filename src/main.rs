@@ -1,6 +1,6 @@
 //! The daemon: parse, run, exit code.
 
-use rusd::cli::{self, Command};
+use rusd_tools::{Command, check};
 use std::io::Write as _;
 
 /// Requests are allocated on one thread and freed on another, which the system's allocator pays for
@@ -14,22 +14,22 @@ fn main() {
     let env: Vec<(String, String)> = std::env::vars_os()
         .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
         .collect();
-    let code = match cli::parse(&args, &env, &rusd::node::default_host::find) {
+    let code = match rusd_tools::parse(&args, &env, &rusd::node::default_host::find) {
         Command::Serve(config) => {
-            if let Err(error) = rusd::obs::log::init(&config.log) {
+            if let Err(error) = rusd_obs::log::init(&config.log) {
                 let _ = writeln!(std::io::stderr(), "{error}");
                 std::process::exit(1);
             }
             for note in &config.startup_notes {
-                rusd::obs::log::write_note(note, &config.log);
+                rusd_obs::log::write_note(note, &config.log);
             }
-            match rusd::base::failpoint::setup() {
+            match rusd_base::failpoint::setup() {
                 Ok(None) => {}
                 Ok(Some(asked)) => tracing::warn!(failpoints = asked, "failpoints are set up"),
                 Err(error) => {
                     let fields: &[(&str, &dyn std::fmt::Display)] = &[("error", &error)];
-                    rusd::obs::log::fatal_line("failed to start or run the member", fields);
-                    rusd::obs::log::exit(1);
+                    rusd_obs::log::fatal_line("failed to start or run the member", fields);
+                    rusd_obs::log::exit(1);
                 }
             }
             // In the log's shape, with the place; the thread's owner says what follows from it.
@@ -49,24 +49,22 @@ fn main() {
             code
         }
         Command::CheckData { dir, wal_dir, to: None } => {
-            rusd::node::check_data::run(&dir, wal_dir.as_deref())
+            check::data_dir::run(&dir, wal_dir.as_deref())
         }
         Command::CheckData { dir, wal_dir, to: Some(to) } => {
-            rusd::node::check_upgrade::run(&dir, wal_dir.as_deref(), &to)
+            check::upgrade::run(&dir, wal_dir.as_deref(), &to)
         }
-        Command::CheckCluster(access) => rusd::node::check_cluster::run(&access),
-        Command::Gateway { config, running } => {
-            match rusd::node::tcpproxy::run(&config, &running) {
-                Ok(()) => 0,
-                Err(error) => {
-                    let _ = std::io::stdout().write_all(error.as_bytes());
-                    1
-                }
+        Command::CheckCluster(access) => check::cluster::run(&access),
+        Command::Gateway { config, running } => match rusd_tools::gateway::run(&config, &running) {
+            Ok(()) => 0,
+            Err(error) => {
+                let _ = std::io::stdout().write_all(error.as_bytes());
+                1
             }
-        }
-        Command::History(history) => rusd::node::history::run(&history),
+        },
+        Command::History(history) => rusd_tools::history::run(&history),
         Command::GrpcProxy { config, running } => {
-            match rusd::node::grpcproxy::run(&config, &running) {
+            match rusd::grpcproxy::command::run(&config, &running) {
                 Ok(()) => 0,
                 Err(error) => {
                     let _ = writeln!(std::io::stderr(), "{error}");
@@ -75,5 +73,5 @@ fn main() {
             }
         }
     };
-    rusd::obs::log::exit(code);
+    rusd_obs::log::exit(code);
 }

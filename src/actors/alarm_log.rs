@@ -1,6 +1,6 @@
 //! The lines that say an alarm came or went, as etcd words them.
 
-use crate::pb::etcdserverpb as rpc;
+use rusd_pb::etcdserverpb as rpc;
 
 fn name(alarm: &rpc::AlarmMember) -> &'static str {
     rpc::AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name())

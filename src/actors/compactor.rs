@@ -3,12 +3,12 @@
 
 use crate::actors::published::Published;
 use crate::actors::rt::{Life, Restartable};
-use crate::apply::Reply;
-use crate::base::clock::Clock;
-use crate::base::error::{Error, Result};
-use crate::mvcc::Reader;
-use crate::mvcc::auto_compact::{AutoCompact, Retention};
-use crate::pb::etcdserverpb as rpc;
+use rusd_base::clock::Clock;
+use rusd_base::error::{Error, Result};
+use rusd_mvcc::Reader;
+use rusd_mvcc::auto_compact::{AutoCompact, Retention};
+use rusd_pb::etcdserverpb as rpc;
+use rusd_state::apply::Reply;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -165,11 +165,11 @@ mod tests {
     use super::*;
     use crate::actors::inbox::{Ask, Outlet};
     use crate::actors::testing::{ManualClock, published};
-    use crate::apply::{Machine, Options};
-    use crate::mvcc::backend::MemBackend;
-    use crate::raft::driver::Standing;
-    use crate::raft::node::Proposal;
     use prost::Message as _;
+    use rusd_mvcc::backend::MemBackend;
+    use rusd_raft::driver::Standing;
+    use rusd_raft::node::Proposal;
+    use rusd_state::apply::{Machine, Options};
 
     struct World {
         compactor: Compactor,

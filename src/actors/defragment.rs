@@ -3,12 +3,12 @@
 
 use crate::actors::checkpointer::CheckpointerHandle;
 use crate::actors::messages::ToStore;
-use crate::base::clock::{Clock, SystemClock};
-use crate::base::{pinned, threads};
-use crate::mvcc::Reader;
-use crate::obs::metrics::metrics;
-use crate::storage::engine::Current;
 use actix::Recipient;
+use rusd_base::clock::{Clock, SystemClock};
+use rusd_base::{pinned_path, threads};
+use rusd_mvcc::Reader;
+use rusd_obs::metrics::metrics;
+use rusd_storage::engine::Current;
 use std::sync::Arc;
 use tokio::sync::{oneshot, watch};
 
@@ -58,7 +58,7 @@ impl Defragmenter {
         let running = tokio::spawn(async move {
             let turn = Arc::clone(&parts.turn);
             let _turn = turn.lock().await;
-            parts.run().await.map_err(|error| pinned::resolve(&error).into_owned())
+            parts.run().await.map_err(|error| pinned_path::resolve(&error).into_owned())
         });
         running.await.unwrap_or_else(|error| Err(error.to_string()))
     }

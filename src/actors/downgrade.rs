@@ -2,11 +2,11 @@
 //! (etcd v3.5.17 `etcdserver/v3_server.go` Downgrade).
 
 use crate::actors::core::{Core, Node as _};
-use crate::base::error::{Error, Result};
-use crate::base::release;
-use crate::cluster::version::{self, Version};
-use crate::pb::etcdserverpb as rpc;
-use crate::pb::membershippb::DowngradeInfoSetRequest;
+use rusd_base::error::{Error, Result};
+use rusd_base::release;
+use rusd_cluster::version::{self, Version};
+use rusd_pb::etcdserverpb as rpc;
+use rusd_pb::membershippb::DowngradeInfoSetRequest;
 
 impl Core {
     async fn downgrade_to(&self, target: &str) -> Result<(Version, String)> {

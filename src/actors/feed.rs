@@ -3,10 +3,10 @@
 //! queue to the hub, which has a bound: what does not fit is not told, and watchers read it from
 //! the store's history, as those do whose client is slow.
 
-use crate::apply;
-use crate::base::limits::{EVENT_OVERHEAD_BYTES, WATCH_FEED_BYTES_MAX};
 use actix::{Message, Recipient};
 use parking_lot::Mutex;
+use rusd_base::limits::{EVENT_OVERHEAD_BYTES, WATCH_FEED_BYTES_MAX};
+use rusd_state::apply;
 use std::sync::Arc;
 
 pub(super) type Batch = Vec<(i64, Vec<apply::Event>)>;

@@ -1,6 +1,6 @@
 //! Ids of requests, and of what else needs one that nobody else draws.
 
-use crate::base::ids::MemberId;
+use rusd_base::ids::MemberId;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 

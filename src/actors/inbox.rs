@@ -7,13 +7,13 @@
 //! single request does. A caller that is alone, or one of few, never waits here.
 
 use crate::actors::messages::{ToRaft, Waiter};
-use crate::base::error::{Error, Result};
-use crate::base::ids::MemberId;
-use crate::base::limits;
-use crate::pb::raftpb::ConfChange;
-use crate::raft::node::Proposal;
 use actix::Recipient;
 use bytes::Bytes;
+use rusd_base::error::{Error, Result};
+use rusd_base::ids::MemberId;
+use rusd_base::limits;
+use rusd_pb::raftpb::ConfChange;
+use rusd_raft::node::Proposal;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{mpsc, oneshot};

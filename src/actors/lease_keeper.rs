@@ -10,19 +10,19 @@
 use crate::actors::messages::ToLeaseKeeper;
 use crate::actors::published::Published;
 use crate::actors::rt::{Handles, Life, Restartable};
-use crate::base::clock::Clock;
-use crate::base::error::{Error, Result};
-use crate::base::failpoint;
-use crate::base::ids::LeaseId;
-use crate::base::limits::{
+use rusd_base::clock::Clock;
+use rusd_base::error::{Error, Result};
+use rusd_base::failpoint;
+use rusd_base::ids::LeaseId;
+use rusd_base::limits::{
     LEASE_CHECKPOINTS_PER_ENTRY_MAX, LEASE_CHECKPOINTS_PER_LOOK_MAX, LEASE_REVOKES_IN_FLIGHT_MAX,
     LEASE_REVOKES_PER_SECOND_MAX,
 };
-use crate::lease::renewals::Renewals;
-use crate::lease::schedule::{Checkpointed, Renewal, Schedule};
-use crate::lease::{Change, LeaseReader};
-use crate::obs::metrics::metrics;
-use crate::pb::etcdserverpb as rpc;
+use rusd_obs::metrics::metrics;
+use rusd_pb::etcdserverpb as rpc;
+use rusd_state::lease::renewals::Renewals;
+use rusd_state::lease::schedule::{Checkpointed, Renewal, Schedule};
+use rusd_state::lease::{Change, LeaseReader};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -317,10 +317,10 @@ mod tests {
     use super::*;
     use crate::actors::inbox::{Ask, Outlet};
     use crate::actors::testing::{ManualClock, published};
-    use crate::lease::LeaseTable;
-    use crate::mvcc::backend::MemBackend;
-    use crate::raft::driver::Standing;
     use prost::Message as _;
+    use rusd_mvcc::backend::MemBackend;
+    use rusd_raft::driver::Standing;
+    use rusd_state::lease::LeaseTable;
     use std::collections::BTreeMap;
 
     struct World {

@@ -3,8 +3,8 @@
 
 use crate::actors::core::Core;
 use crate::actors::inbox::Ask;
-use crate::base::error::{Error, Result};
-use crate::base::ids::MemberId;
+use rusd_base::error::{Error, Result};
+use rusd_base::ids::MemberId;
 use std::time::Duration;
 
 impl Core {

@@ -1,7 +1,7 @@
 //! The lines that say the members changed, as etcd words them.
 
 use crate::actors::published::Published;
-use crate::cluster::members::{PeerChange, Rejected};
+use rusd_cluster::members::{PeerChange, Rejected};
 
 /// Logs what a conf change did, before the new members are published.
 pub(super) fn applied(shared: &Published, outcome: &Result<PeerChange, Rejected>) {

@@ -3,15 +3,15 @@
 
 use crate::actors::core::{Core, Node as _};
 use crate::actors::inbox::Ask;
-use crate::apply::Reply;
-use crate::base::error::{Error, Result};
-use crate::base::ids::MemberId;
-use crate::cluster::identity;
-use crate::cluster::members::{self, Member, Members, Rejected};
-use crate::cluster::reconfig::{self, CONNECTED_FOR, Reach};
-use crate::obs::metrics::metrics;
-use crate::pb::etcdserverpb as rpc;
-use crate::pb::raftpb::ConfChange;
+use rusd_base::error::{Error, Result};
+use rusd_base::ids::MemberId;
+use rusd_cluster::identity;
+use rusd_cluster::members::{self, Member, Members, Rejected};
+use rusd_cluster::reconfig::{self, CONNECTED_FOR, Reach};
+use rusd_obs::metrics::metrics;
+use rusd_pb::etcdserverpb as rpc;
+use rusd_pb::raftpb::ConfChange;
+use rusd_state::apply::Reply;
 use std::time::Duration;
 use tokio::sync::oneshot;
 

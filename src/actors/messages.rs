@@ -3,18 +3,18 @@
 
 use crate::actors::feed::Feed;
 use crate::actors::handle::tree::Events;
-use crate::apply::{Machine, Reply};
-use crate::base::error::Result;
-use crate::base::ids::{LeaseId, MemberId};
-use crate::cluster::members::Member;
-use crate::lease::Change;
-use crate::pb::raftpb::{ConfState, Message as RaftMessage};
-use crate::raft::node::StoreWork;
-use crate::replica::AppliedChange;
-use crate::transport::rafthttp::stores::Asked;
-use crate::v2::{self, Image, Stats, Watch};
 use actix::{Message, Recipient};
 use bytes::Bytes;
+use rusd_base::error::Result;
+use rusd_base::ids::{LeaseId, MemberId};
+use rusd_cluster::members::Member;
+use rusd_cluster::v2::{self, Image, Stats, Watch};
+use rusd_pb::raftpb::{ConfState, Message as RaftMessage};
+use rusd_raft::node::StoreWork;
+use rusd_rafthttp::stores::Asked;
+use rusd_state::apply::{Machine, Reply};
+use rusd_state::lease::Change;
+use rusd_state::replica::AppliedChange;
 use tokio::sync::oneshot;
 
 /// The proposer's end of an entry.

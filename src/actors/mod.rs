@@ -1,7 +1,6 @@
 //! The actors and the handles by which edges reach them. What actors tell each other is in
 //! [`messages`]; nobody waits. Edges ask raft by way of [`inbox`], events go to WatchHub by
 //! [`feed`], and what everybody may read without asking is in [`published`].
-//! Uses: apply, auth, base, cluster, lease, mvcc, obs, pb, raft, replica, storage, transport, v2
 
 mod alarm_log;
 pub mod auth;

@@ -11,21 +11,19 @@ use crate::actors::inbox::{Ask, Outlet};
 use crate::actors::messages::{ToLeaseKeeper, ToRaft, ToStore, Waiter};
 use crate::actors::published::Published;
 use crate::actors::rt;
-use crate::base::clock::Clock;
-use crate::base::error::{Error, Result};
-use crate::base::failpoint;
-use crate::base::limits;
-use crate::obs::log::known;
-use crate::obs::metrics::metrics;
-use crate::pb::raftpb::Entry;
-use crate::raft::driver::{Driver, Standing};
-use crate::raft::log::Archive;
-use crate::raft::node::{Deed, Gone, Proposal, RaftNode};
-use crate::replica::AppliedChange;
-use crate::storage::wal::{Trimmer, Wal, WalReader};
-use crate::transport::rafthttp::Transport;
 use actix::{Actor, AsyncContext, Context, Handler, Message, Recipient};
 use log_writer::LogWriter;
+use rusd_base::clock::Clock;
+use rusd_base::error::{Error, Result};
+use rusd_base::failpoint;
+use rusd_base::limits;
+use rusd_obs::log::known;
+use rusd_obs::metrics::metrics;
+use rusd_raft::driver::{Driver, Standing};
+use rusd_raft::node::{Deed, Gone, Proposal, RaftNode};
+use rusd_rafthttp::Transport;
+use rusd_state::replica::AppliedChange;
+use rusd_storage::wal::{Trimmer, Wal, WalReader};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -47,17 +45,6 @@ const TICK_EARLY_MAX: Duration = Duration::from_millis(1);
 
 /// Who waits for a read index.
 type Reader = oneshot::Sender<Result<u64>>;
-
-impl Archive for WalReader {
-    fn entries(
-        &self,
-        low: u64,
-        high: u64,
-        bytes_max: u64,
-    ) -> std::result::Result<Vec<Entry>, String> {
-        WalReader::entries(self, low, high, bytes_max).map_err(|error| error.to_string())
-    }
-}
 
 /// What the log's thread has on disk.
 #[derive(Message)]

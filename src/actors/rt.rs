@@ -1,11 +1,11 @@
 //! How actors are started, and what a failure of one of them means. An actor that owns durable
 //! state ends the process ([`or_abort`]); one whose state is derived is made anew ([`supervise`]).
 
-use crate::base::clock::Clock;
-use crate::base::limits::{ACTOR_RESTART_WINDOW, ACTOR_RESTARTS_MAX};
-use crate::obs::metrics::metrics;
 use actix::{Actor, Addr, AsyncContext, Context, Handler, Message};
 use actix_rt::{Arbiter, ArbiterHandle};
+use rusd_base::clock::Clock;
+use rusd_base::limits::{ACTOR_RESTART_WINDOW, ACTOR_RESTARTS_MAX};
+use rusd_obs::metrics::metrics;
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
 /// Logs the reason and ends the process without any further write to the data directory.
 pub fn fatal(reason: &str) -> ! {
     tracing::error!(error = reason, "fatal: the member stops");
-    crate::obs::log::exit(1);
+    rusd_obs::log::exit(1);
 }
 
 /// An actor whose state is derived: it can be made again from what others publish. It runs inside
@@ -50,7 +50,7 @@ pub trait Restartable: Unpin + Sized + 'static {
     /// The name in logs and metrics.
     const NAME: &'static str;
     /// Messages that may wait; `do_send` ignores it, `try_send` does not.
-    const MAILBOX_MAX: usize = crate::base::limits::RAFT_MAILBOX_MAX;
+    const MAILBOX_MAX: usize = rusd_base::limits::RAFT_MAILBOX_MAX;
 
     /// Called for every life, the first included. Timers are armed here.
     fn started(&mut self, _: &mut Life<'_, Self>) {}
@@ -184,7 +184,7 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::clock::SystemClock;
+    use rusd_base::clock::SystemClock;
     use std::sync::atomic::{AtomicU64, Ordering};
     use tokio::sync::oneshot;
 

@@ -2,14 +2,14 @@
 
 use crate::actors::inbox::{Inbox, Outlet};
 use crate::actors::published::Published;
-use crate::base::clock::Clock;
-use crate::base::ids::{ClusterId, MemberId};
-use crate::cluster::members::Members;
-use crate::pb::raftpb::Message;
-use crate::transport::rafthttp::stores::Stores;
-use crate::transport::rafthttp::{Config, RaftSink, StepError, Stepping, Transport};
-use crate::transport::tls::Connector;
 use parking_lot::Mutex;
+use rusd_base::clock::Clock;
+use rusd_base::ids::{ClusterId, MemberId};
+use rusd_cluster::members::Members;
+use rusd_pb::raftpb::Message;
+use rusd_rafthttp::stores::Stores;
+use rusd_rafthttp::{Config, RaftSink, StepError, Stepping, Transport};
+use rusd_transport::tls::Connector;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

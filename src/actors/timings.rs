@@ -1,14 +1,14 @@
 //! How long StoreActor's work took, for `/metrics`: the histograms are found once, at the start.
 
-use crate::apply::{Reply, describe};
-use crate::base::clock::{Clock, SystemClock};
-use crate::base::error::{Error, Result};
-use crate::mvcc::CompactProgress;
-use crate::obs::log::known;
-use crate::obs::metrics::metrics;
-use crate::pb::etcdserverpb as rpc;
-use crate::replica::{Done, EntryContent};
 use prometheus::Histogram;
+use rusd_base::clock::{Clock, SystemClock};
+use rusd_base::error::{Error, Result};
+use rusd_mvcc::CompactProgress;
+use rusd_obs::log::known;
+use rusd_obs::metrics::metrics;
+use rusd_pb::etcdserverpb as rpc;
+use rusd_state::apply::{Reply, describe};
+use rusd_state::replica::{Done, EntryContent};
 use std::time::{Duration, Instant};
 
 type Is = fn(&rpc::InternalRaftRequest) -> bool;

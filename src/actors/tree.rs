@@ -3,11 +3,11 @@
 use crate::actors::core::Core;
 use crate::actors::handle::tree::{Events, Told};
 use crate::actors::messages::{AskTree, ToStore};
-use crate::apply::Reply;
-use crate::base::error::Error;
-use crate::pb::etcdserverpb::Request;
-use crate::v2::{self, Event, Image, Stats, Time, Watch};
 use bytes::Bytes;
+use rusd_base::error::Error;
+use rusd_cluster::v2::{self, Event, Image, Stats, Time, Watch};
+use rusd_pb::etcdserverpb::Request;
+use rusd_state::apply::Reply;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 

@@ -4,13 +4,13 @@
 use super::JSON;
 use super::json::{self, Malformed, Tape};
 use super::schema::Message;
-use crate::base::gojson;
-use crate::base::release::Minor;
 use crate::grpc::status::http_status;
-use crate::transport::answer::{failure, typed};
 use axum::body::Body;
 use axum::http::header::WWW_AUTHENTICATE;
 use axum::http::{HeaderValue, Response, StatusCode};
+use rusd_base::gojson;
+use rusd_base::release::Minor;
+use rusd_transport::response::{failure, typed};
 use serde::Serialize;
 use tonic::{Code, Status};
 

@@ -5,13 +5,13 @@ use super::json::{Scanned, Scanner};
 use super::schema::Message;
 use crate::grpc::messages::Sent;
 use crate::grpc::status;
-use crate::grpc::wire::{PREFIX_BYTES, prefix, read_prefix};
-use crate::transport::reset::ResetSignal;
 use axum::body::{Body, BodyDataStream};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 use http::HeaderMap;
 use http_body_util::BodyExt;
+use rusd_pb::wire::{PREFIX_BYTES, prefix, read_prefix};
+use rusd_transport::reset::ResetSignal;
 use tonic::{Code, Status};
 
 /// Why there is no next request.

@@ -1,10 +1,10 @@
 //! What the headers of an HTTP request say to the API: who calls, for how long, and metadata.
 
-use crate::base::clock::{Clock, SystemClock};
-use crate::base::error::Error;
-use crate::grpc::wire::split_timeout;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, TE, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue};
+use rusd_base::clock::{Clock, SystemClock};
+use rusd_base::error::Error;
+use rusd_pb::wire::split_timeout;
 use std::time::{Duration, Instant};
 use tonic::Status;
 

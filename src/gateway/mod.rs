@@ -4,7 +4,6 @@
 //! A request becomes the gRPC request that it stands for and is handed to the services in this
 //! process, with all that they do for one from the wire. What the messages look like is in tables
 //! made of `proto/`; no method is named here.
-//! Uses: base, grpc, http, transport
 
 mod edition;
 mod frames;
@@ -16,17 +15,10 @@ mod websocket;
 #[cfg(test)]
 mod tests;
 
-use crate::base::clock::{Clock, SystemClock};
-use crate::base::error::Error;
-use crate::base::release;
-use crate::base::threads;
 use crate::grpc::Services;
 use crate::grpc::admission::CHUNK_BYTES;
 use crate::http::paths::{detour, sent_to};
 use crate::http::text::decode;
-use crate::transport::answer::{failure, typed};
-use crate::transport::app::PeerInfo;
-use crate::transport::http1::{Ended, Signal};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -40,6 +32,13 @@ use frames::{Answers, Requests, Unread};
 use futures_util::{StreamExt, stream};
 use headers::Said;
 use json::Transcoder;
+use rusd_base::clock::{Clock, SystemClock};
+use rusd_base::error::Error;
+use rusd_base::release;
+use rusd_base::threads;
+use rusd_transport::app::PeerInfo;
+use rusd_transport::http1::{Ended, Signal};
+use rusd_transport::response::{failure, typed};
 use schema::Route;
 use std::convert::Infallible;
 use std::pin::Pin;

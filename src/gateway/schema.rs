@@ -68,7 +68,7 @@ pub fn route(path: &str) -> Option<&'static Route> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::grpc::methods::{self, Lookup};
+    use rusd_pb::methods::{self, Lookup};
 
     /// Paths of etcd v3.5.17, aliases included.
     const PATHS: usize = 51;

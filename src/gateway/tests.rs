@@ -2,16 +2,16 @@
 
 use super::Gateway;
 use super::edition::Edition;
-use crate::apply::Reply;
-use crate::base::error::Error;
 use crate::grpc::Services;
 use crate::grpc::testing::{FakeNode, Notes, options, reads};
-use crate::pb::etcdserverpb as rpc;
-use crate::transport::http1::Signal;
 use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, Response};
 use http_body_util::BodyExt;
+use rusd_base::error::Error;
+use rusd_pb::etcdserverpb as rpc;
+use rusd_state::apply::Reply;
+use rusd_transport::http1::Signal;
 use std::sync::Arc;
 use tower::ServiceExt;
 

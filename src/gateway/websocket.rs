@@ -3,10 +3,6 @@
 //! etcd v3.5.17 `server/embed/serve.go` createMux sets it up).
 
 use super::Gateway;
-use crate::transport::answer::failure;
-use crate::transport::http1::{TakeOver, Taken};
-use crate::transport::reset::ResetSignal;
-use crate::transport::tls::Io;
 use axum::body::Body;
 use axum::http::header::{
     AUTHORIZATION, CONNECTION, COOKIE, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
@@ -17,6 +13,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use futures_util::{Sink, SinkExt, StreamExt};
+use rusd_transport::http1::{TakeOver, Taken};
+use rusd_transport::reset::ResetSignal;
+use rusd_transport::response::failure;
+use rusd_transport::tls::Io;
 use sha1::{Digest as _, Sha1};
 use std::convert::Infallible;
 use tokio::io::AsyncWriteExt as _;

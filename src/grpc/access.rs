@@ -6,11 +6,11 @@
 use super::edge::Edge;
 use crate::actors::handle::AuthHandle;
 use crate::actors::handle::auth::{Credentials, Identity};
-use crate::apply::{self, Reply};
-use crate::auth::{Access, Caller};
-use crate::base::error::{Error, Result as Answer};
-use crate::pb::etcdserverpb as rpc;
 use futures_util::future::Either;
+use rusd_base::error::{Error, Result as Answer};
+use rusd_pb::etcdserverpb as rpc;
+use rusd_state::apply::{self, Reply};
+use rusd_state::auth::{Access, Caller};
 use tonic::Status;
 
 impl Edge {

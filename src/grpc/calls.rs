@@ -1,10 +1,10 @@
 //! Counts gRPC calls for `/metrics`: every counter of a method is found once, at the start.
 
-use super::methods::{self, Kind, Method};
 use super::observer::{Observer, Took};
-use crate::obs::metrics::{GRPC_CODES, metrics};
 use parking_lot::RwLock;
 use prometheus::{Histogram, IntCounter};
+use rusd_obs::metrics::{GRPC_CODES, metrics};
+use rusd_pb::methods::{self, Kind, Method};
 use std::time::Duration;
 use tonic::Code;
 

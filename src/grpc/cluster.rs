@@ -3,10 +3,10 @@
 use super::edge::Edge;
 use super::who;
 use crate::actors::handle::Core;
-use crate::base::error::Error;
-use crate::base::ids::MemberId;
-use crate::base::url::{self, Url};
-use crate::pb::etcdserverpb as rpc;
+use rusd_base::error::Error;
+use rusd_base::ids::MemberId;
+use rusd_base::url::{self, Url};
+use rusd_pb::etcdserverpb as rpc;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 

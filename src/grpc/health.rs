@@ -1,9 +1,9 @@
 //! The standard health service. Like etcd, it knows one service: the whole server, "".
 
 use super::edge::Edge;
-use crate::pb::health as pb;
 use futures_util::{Stream, StreamExt, stream};
 use pb::health_check_response::ServingStatus;
+use rusd_pb::health as pb;
 use std::pin::Pin;
 use std::sync::Arc;
 use tokio_stream::wrappers::WatchStream;

@@ -3,13 +3,13 @@
 use super::admission::Permit;
 use super::edge::Edge;
 use super::messages::{Interrupt, Received, Sent};
-use super::methods::{self, Kind, Lookup, Method};
 use super::observer::{Call, Observer};
 use super::traces::Trace;
 use super::{status, who, wire};
 use crate::actors::handle::NodeHandle;
-use crate::base::error::{Error, Result};
 use http::{HeaderMap, HeaderName, Request, Response};
+use rusd_base::error::{Error, Result};
+use rusd_pb::methods::{self, Kind, Lookup, Method};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;

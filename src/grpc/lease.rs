@@ -3,13 +3,13 @@
 use super::edge::{Edge, next_request, unexpected};
 use super::who;
 use crate::actors::handle::auth::{Credentials, Identity};
-use crate::apply::{self, Reply};
-use crate::auth::{Access, Caller};
-use crate::base::error::Error;
-use crate::base::ids::LeaseId;
-use crate::pb::etcdserverpb as rpc;
 use futures_util::Stream;
 use futures_util::stream;
+use rusd_base::error::Error;
+use rusd_base::ids::LeaseId;
+use rusd_pb::etcdserverpb as rpc;
+use rusd_state::apply::{self, Reply};
+use rusd_state::auth::{Access, Caller};
 use std::pin::Pin;
 use std::sync::Arc;
 use tonic::{Request, Response, Status, Streaming};
@@ -127,7 +127,7 @@ struct Renewer {
 impl Renewer {
     /// Root may renew every lease, others those whose keys they may all write. Who it is, is asked
     /// once: a stream lives longer than a token, and clients give up when one ends for that.
-    async fn may_renew(&mut self, id: i64) -> crate::base::error::Result<()> {
+    async fn may_renew(&mut self, id: i64) -> rusd_base::error::Result<()> {
         let Some(authority) = self.edge.authority() else { return Ok(()) };
         let identity = match &self.identity {
             Some(known) => known,
@@ -148,7 +148,7 @@ async fn may_see(
     edge: &Edge,
     credentials: &Credentials,
     ids: &[LeaseId],
-) -> crate::base::error::Result<Option<u64>> {
+) -> rusd_base::error::Result<Option<u64>> {
     let Some(authority) = edge.authority() else { return Ok(None) };
     let identity = authority.identify(credentials).await?.ok_or(Error::UserEmpty)?;
     let state = authority.view.state();
@@ -162,7 +162,7 @@ async fn may_see(
 }
 
 /// Refuses if users or roles have changed since.
-fn still_at(edge: &Edge, revision: Option<u64>) -> crate::base::error::Result<()> {
+fn still_at(edge: &Edge, revision: Option<u64>) -> rusd_base::error::Result<()> {
     match (revision, edge.authority()) {
         (Some(before), Some(authority)) if authority.view.revision() != before => {
             Err(Error::AuthOldRevision)

@@ -4,10 +4,6 @@
 use super::admission::{CHUNK_BYTES, Permit};
 use super::sections::{Apart, Section, Sections, some_rows};
 use super::{status, wire};
-use crate::base::block::Block;
-use crate::mvcc::Listing;
-use crate::pb::etcdserverpb::RangeResponse;
-use crate::transport::bulk_turn;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -16,6 +12,10 @@ use http::{HeaderMap, HeaderValue, Response};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use parking_lot::Mutex;
+use rusd_base::large_buffer::Block;
+use rusd_mvcc::Listing;
+use rusd_pb::etcdserverpb::RangeResponse;
+use rusd_transport::bulk_queue;
 use std::io::{self, Write};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -111,7 +111,7 @@ fn body(message: Message) -> Body {
                 Step::Begin(prefix, next) => (Bytes::copy_from_slice(&prefix), Step::Next(next)),
                 Step::Next(mut next) => match next.piece().await? {
                     Some(piece) => {
-                        bulk_turn::wait().await;
+                        bulk_queue::wait().await;
                         (piece, Step::Next(next))
                     }
                     None => {

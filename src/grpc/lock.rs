@@ -3,11 +3,11 @@
 
 use super::caller::{Caller, Gone, by_creation, key_of, outliving, prefix_of, row};
 use super::edge::Edge;
-use crate::pb::etcdserverpb as rpc;
-use crate::pb::v3lockpb as lockpb;
 use bytes::Bytes;
 use rpc::range_request::SortOrder;
 use rpc::request_op::Request as Op;
+use rusd_pb::etcdserverpb as rpc;
+use rusd_pb::v3lockpb as lockpb;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 

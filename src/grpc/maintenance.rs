@@ -3,15 +3,15 @@
 use super::admission::Flow;
 use super::edge::{Edge, unexpected};
 use super::{snapshot, status, who};
-use crate::apply::Reply;
-use crate::base::error::Error;
-use crate::base::failpoint;
-use crate::base::ids::MemberId;
-use crate::base::release;
-use crate::base::threads;
-use crate::pb::etcdserverpb as rpc;
-use crate::pb::etcdserverpb::downgrade_request::DowngradeAction;
 use futures_util::Stream;
+use rusd_base::error::Error;
+use rusd_base::failpoint;
+use rusd_base::ids::MemberId;
+use rusd_base::release;
+use rusd_base::threads;
+use rusd_pb::etcdserverpb as rpc;
+use rusd_pb::etcdserverpb::downgrade_request::DowngradeAction;
+use rusd_state::apply::Reply;
 use std::pin::Pin;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
@@ -202,7 +202,7 @@ impl Service {
     /// Hashes read the whole store: they run on a blocking thread.
     async fn blocking<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&Edge) -> crate::base::error::Result<T> + Send + 'static,
+        read: impl FnOnce(&Edge) -> rusd_base::error::Result<T> + Send + 'static,
     ) -> Result<T, Status> {
         let edge = self.0.clone();
         match threads::blocking(move || read(&edge)).await {

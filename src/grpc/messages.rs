@@ -1,11 +1,11 @@
 //! The bodies of a call, seen message by message: counted, limited and ended early.
 
 use super::observer::Call;
-use super::wire::PREFIX_BYTES;
 use super::{status, wire};
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body as HttpBody, Frame, SizeHint};
+use rusd_pb::wire::PREFIX_BYTES;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,6 +1,5 @@
 //! The gRPC edge: etcd's client services over a `Node` and a reader. It checks requests, asks the
-//! node or the reader, and fills in headers; it holds no state of its own.
-//! Uses: actors, apply, auth, base, http, mvcc, obs, pb, storage, transport
+//! node or the reader, and fills in headers. Its only state is that of admission control.
 
 pub mod access;
 pub mod admission;
@@ -18,7 +17,6 @@ mod listing;
 pub mod lock;
 pub mod maintenance;
 pub mod messages;
-pub mod methods;
 pub mod observer;
 pub mod port;
 mod range_stream;
@@ -31,7 +29,6 @@ mod txn_precheck;
 pub mod validate;
 pub mod watch;
 pub mod who;
-pub mod wire;
 
 #[cfg(test)]
 pub(crate) mod testing;
@@ -41,14 +38,15 @@ mod tests;
 pub use calls::Calls;
 pub use edge::{Edge, GrpcOptions, Reads};
 pub use observer::Observer;
+pub use rusd_pb::{methods, wire};
 
 use crate::actors::handle::NodeHandle;
-use crate::pb::{
-    etcdserverpb as rpc, health as healthpb, v3electionpb as electionpb, v3lockpb as lockpb,
-};
 use bytes::Bytes;
 use hyper::body::Incoming;
 use messages::Sent;
+use rusd_pb::{
+    etcdserverpb as rpc, health as healthpb, v3electionpb as electionpb, v3lockpb as lockpb,
+};
 use std::sync::Arc;
 use tonic::codec::CompressionEncoding;
 use tonic::codegen::{Service as _, StdError};

@@ -1,10 +1,10 @@
 //! Who gets told about calls, and the one call that its two bodies share.
 
-use super::methods::{Kind, Method};
 use super::traces::Trace;
-use crate::base::clock::{Clock as _, SystemClock};
-use crate::base::error::Error;
 use http::HeaderMap;
+use rusd_base::clock::{Clock as _, SystemClock};
+use rusd_base::error::Error;
+use rusd_pb::methods::{Kind, Method};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};

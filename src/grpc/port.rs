@@ -2,11 +2,11 @@
 
 use super::messages::Sent;
 use crate::http::paths::is_grpc;
-use crate::transport::app::App;
 use axum::body::Body;
 use http::{Request, Response};
 use http_body_util::Either;
 use hyper::body::Incoming;
+use rusd_transport::app::App;
 
 /// Answers the gRPC calls of a port.
 pub trait Calls: Clone + Send + Sync + 'static {

@@ -3,11 +3,11 @@
 use super::admission::Permit;
 use super::edge::Edge;
 use super::{status, validate};
-use crate::base::error::Error;
-use crate::mvcc::{Chunks, Reader};
-use crate::pb::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
-use crate::transport::bulk_turn;
 use futures_util::{Stream, stream};
+use rusd_base::error::Error;
+use rusd_mvcc::{Chunks, Reader};
+use rusd_pb::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
+use rusd_transport::bulk_queue;
 use std::sync::Arc;
 use tonic::Status;
 
@@ -47,7 +47,7 @@ pub fn messages(
                     let (chunk, is_last) =
                         read.await?.map_err(|error| status::unreadable(&error))?;
                     rest = rest.filter(|_| !is_last);
-                    bulk_turn::wait().await;
+                    bulk_queue::wait().await;
                     chunk
                 }
             };

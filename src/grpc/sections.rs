@@ -1,13 +1,13 @@
 //! Long messages taken apart: their rows go out from where they lie, instead of being copied into
 //! one message first.
 
-use crate::mvcc::Listing;
-use crate::pb::etcdserverpb as rpc;
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use prost::Message;
 use prost::encoding::{WireType, bytes as bytes_field, encode_key, encode_varint};
 use rpc::response_op::Response;
+use rusd_mvcc::Listing;
+use rusd_pb::etcdserverpb as rpc;
 use std::collections::VecDeque;
 use std::sync::Arc;
 

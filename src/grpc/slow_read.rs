@@ -1,9 +1,9 @@
 //! Times reads: etcd's warning about slow ones, and its histograms.
 
-use crate::base::clock::{Clock as _, SystemClock};
-use crate::base::error::Result;
-use crate::base::release;
-use crate::obs::metrics::metrics;
+use rusd_base::clock::{Clock as _, SystemClock};
+use rusd_base::error::Result;
+use rusd_base::release;
+use rusd_obs::metrics::metrics;
 use std::time::{Duration, Instant};
 use tonic::Status;
 

@@ -5,15 +5,15 @@
 //! its stream.
 
 use super::status;
-use crate::base::clock::{Clock, SystemClock};
-use crate::base::threads;
-use crate::obs::metrics::metrics;
-use crate::pb::etcdserverpb::SnapshotResponse;
-use crate::storage::image::Image;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, Stream, stream};
 use ring::digest::{Context, SHA256};
+use rusd_base::clock::{Clock, SystemClock};
+use rusd_base::threads;
+use rusd_obs::metrics::metrics;
+use rusd_pb::etcdserverpb::SnapshotResponse;
+use rusd_storage::image::Image;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;

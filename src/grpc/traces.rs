@@ -5,8 +5,6 @@
 //! full is dropped; a thread sends them every five seconds, or 512 at once. `OTEL_BSP_…` variables
 //! change these numbers, as they do for etcd.
 
-use super::methods::Method;
-use crate::transport::app::PeerInfo;
 use http::{HeaderMap, Request};
 use opentelemetry::propagation::{Extractor, TextMapPropagator as _};
 use opentelemetry::trace::{Span as _, SpanBuilder, SpanKind, Status as SpanStatus};
@@ -21,6 +19,8 @@ use opentelemetry_sdk::trace::{
     Sampler, SdkTracer, SdkTracerProvider, Span, SpanData, SpanExporter,
 };
 use parking_lot::Mutex;
+use rusd_pb::methods::Method;
+use rusd_transport::app::PeerInfo;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -6,10 +6,10 @@
 
 use super::edge::Edge;
 use crate::actors::handle::auth::Credentials;
-use crate::apply;
-use crate::base::error::{Error, Result};
-use crate::base::{release, threads};
-use crate::pb::etcdserverpb as rpc;
+use rusd_base::error::{Error, Result};
+use rusd_base::{release, threads};
+use rusd_pb::etcdserverpb as rpc;
+use rusd_state::apply;
 
 impl Edge {
     /// Rejects a write transaction whose branch has a range at a compacted or future revision. It

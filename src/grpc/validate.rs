@@ -1,14 +1,14 @@
 //! Checks that need no state, made before a request goes to raft, in etcd's order.
 
-use crate::base::error::{Error, Result};
-use crate::base::ids::MemberId;
-use crate::base::release;
-use crate::pb::etcdserverpb as rpc;
 use bytes::Bytes;
 use prost::Message;
 use prost::encoding::encoded_len_varint;
 use rpc::range_request::{SortOrder, SortTarget};
 use rpc::request_op::Request;
+use rusd_base::error::{Error, Result};
+use rusd_base::ids::MemberId;
+use rusd_base::release;
+use rusd_pb::etcdserverpb as rpc;
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Bound;
 use tonic::Status;

@@ -4,20 +4,20 @@ use super::edge::{Edge, next_request};
 use super::{status, who};
 use crate::actors::handle::auth::{Credentials, Identity};
 use crate::actors::handle::watch::{EVERY_WATCHER, Notice, Watching};
-use crate::auth::{Access, AuthState, Caller};
-use crate::base::clock::{Clock as _, SystemClock};
-use crate::base::error::Error;
-use crate::base::limits::WATCH_REQUESTS_MAX;
-use crate::base::release;
-use crate::base::threads;
-use crate::mvcc::watch::{Delivery, Event, Item, Spec};
-use crate::obs::metrics::metrics;
-use crate::pb::etcdserverpb as rpc;
 use bytes::Bytes;
 use futures_util::{Stream, stream};
 use prost::Message as _;
 use rpc::watch_create_request::FilterType;
 use rpc::watch_request::RequestUnion;
+use rusd_base::clock::{Clock as _, SystemClock};
+use rusd_base::error::Error;
+use rusd_base::limits::WATCH_REQUESTS_MAX;
+use rusd_base::release;
+use rusd_base::threads;
+use rusd_mvcc::watch::{Delivery, Event, Item, Spec};
+use rusd_obs::metrics::metrics;
+use rusd_pb::etcdserverpb as rpc;
+use rusd_state::auth::{Access, AuthState, Caller};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -277,7 +277,7 @@ impl Session {
     }
 
     /// Whether the caller may make a watcher, by their token as it is now.
-    async fn permit_anew(&self, style: &mut Style) -> crate::base::error::Result<()> {
+    async fn permit_anew(&self, style: &mut Style) -> rusd_base::error::Result<()> {
         let Some(authority) = self.edge.authority() else { return Ok(()) };
         let identity = authority.identify(&self.credentials).await?;
         let caller = identity.as_ref().map_or(Caller::default(), Identity::caller);

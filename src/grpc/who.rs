@@ -1,10 +1,10 @@
 //! Who makes a call, by its headers and its connection. It is found out once, before the service
 //! gets the request, and travels with it.
 
-use super::methods::{Kind, Method};
 use crate::actors::handle::auth::Credentials;
-use crate::transport::app::PeerInfo;
 use http::{Extensions, HeaderMap};
+use rusd_pb::methods::{Kind, Method};
+use rusd_transport::app::PeerInfo;
 use std::sync::Arc;
 use tonic::Request;
 
@@ -57,7 +57,7 @@ pub(super) fn same(credentials: &Credentials) -> Extensions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::grpc::methods::{Lookup, find};
+    use rusd_pb::methods::{Lookup, find};
     use tonic::metadata::MetadataMap;
 
     fn parse(

@@ -1,9 +1,9 @@
 //! Answers to ranges that a serializable read may get again, until a write through this proxy
 //! touches their keys (etcd v3.5.17 `server/proxy/grpcproxy/cache`).
 
-use crate::obs::metrics::metrics;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rusd_obs::metrics::metrics;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 /// Answers that are kept (etcd: DefaultMaxEntries).

@@ -1,14 +1,14 @@
 //! The proxies as members: what they register, and the list that clients get instead of the
 //! cluster's own (etcd v3.5.17 `server/proxy/grpcproxy/cluster.go`, `register.go`).
 
-use super::members::Members;
 use super::namespace::Namespace;
-use crate::pb::{etcdserverpb as rpc, mvccpb};
 use bytes::Bytes;
 use futures_util::stream;
 use prost::Message as _;
 use rpc::kv_client::KvClient;
 use rpc::lease_client::LeaseClient;
+use rusd_client::members::Members;
+use rusd_pb::{etcdserverpb as rpc, mvccpb};
 use serde::{Deserialize, Serialize};
 use std::future::ready;
 use std::time::Duration;

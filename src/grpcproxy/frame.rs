@@ -1,13 +1,13 @@
 //! Single messages in gRPC's frame: a byte for compression and the length stand before each.
 
-use super::members::Answer;
-use crate::grpc::wire::{PREFIX_BYTES, prefix, read_prefix};
 use bytes::{Buf as _, Bytes, BytesMut};
 use flate2::read::GzDecoder;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response};
 use http_body_util::{BodyExt as _, Full};
 use prost::Message;
+use rusd_client::members::Answer;
+use rusd_pb::wire::{PREFIX_BYTES, prefix, read_prefix};
 use std::io::Read as _;
 use tonic::body::Body;
 use tonic::{Code, Status};

@@ -1,16 +1,16 @@
 //! Joined keep-alives: a lease that many clients keep alive is renewed once for all of them (etcd
 //! v3.5.17 `server/proxy/grpcproxy/lease.go`).
 
-use super::members::Members;
 use super::metadata::Caller;
-use crate::pb::codec::Codec;
-use crate::pb::etcdserverpb as rpc;
 use futures_util::future::{BoxFuture, Shared};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
 use http::Request;
 use parking_lot::Mutex;
 use rpc::lease_client::LeaseClient;
+use rusd_client::members::Members;
+use rusd_pb::codec::Codec;
+use rusd_pb::etcdserverpb as rpc;
 use std::collections::HashMap;
 use std::future::ready;
 use std::sync::Arc;

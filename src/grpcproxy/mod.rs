@@ -1,33 +1,27 @@
 //! `grpc-proxy start`: a proxy that speaks etcd's API before the members, and spares them what many
 //! clients ask for alike: watches of one range, keep-alives of one lease, reads that may be old
 //! (etcd v3.5.17 `server/proxy/grpcproxy`). It keeps nothing that a restart would miss.
-//! Uses: base, grpc (calls), http, mvcc (refusals), obs, pb, transport
 
 mod cache;
-mod client;
 mod cluster;
+pub mod command;
 mod frame;
 mod kv;
 mod latest;
 mod lease;
-mod members;
 mod metadata;
 mod namespace;
 mod pages;
 mod sync;
 mod watch;
 
-pub use client::{Client, Stored};
 pub use cluster::Registration;
-pub use members::{Dialer, Members};
+pub use rusd_client::{Client, Dialer, Members, Stored};
 
 use crate::grpc::layer::{read_head, watch_over};
 use crate::grpc::messages::{Received, Sent};
-use crate::grpc::methods::{Kind, Method};
 use crate::grpc::port::Calls;
 use crate::grpc::{self, status};
-use crate::pb::etcdserverpb as rpc;
-use crate::transport::web::Web;
 use axum::http::header::{CONTENT_LENGTH, HOST};
 use bytes::Bytes;
 use cache::Cache;
@@ -38,11 +32,14 @@ use hyper::body::Incoming;
 use kv::Kv;
 use latest::Latest;
 use lease::Renewals;
-use members::CallBody;
 use namespace::Namespace;
 use pages::Pages;
 use prost::Message as _;
 use rpc::watch_server::WatchServer;
+use rusd_client::members::CallBody;
+use rusd_pb::etcdserverpb as rpc;
+use rusd_pb::methods::{Kind, Method};
+use rusd_transport::web::Web;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::task::JoinHandle;

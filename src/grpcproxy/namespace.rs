@@ -1,11 +1,11 @@
 //! `--namespace`: clients see the keys behind a prefix as if there were no others (etcd v3.5.17
 //! `client/v3/namespace`).
 
-use crate::pb::{etcdserverpb as rpc, mvccpb};
 use bytes::Bytes;
 use prost::{DecodeError, Message as _};
 use rpc::request_op::Request;
 use rpc::response_op::Response;
+use rusd_pb::{etcdserverpb as rpc, mvccpb};
 
 /// Where a range ends that has no end.
 const NO_END: &[u8] = b"\0";

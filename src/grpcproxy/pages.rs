@@ -1,12 +1,8 @@
 //! The proxy's web pages: a member's metrics and its own, and whether each can be used (etcd
 //! v3.5.17 `server/proxy/grpcproxy/health.go`, `metrics.go`).
 
-use super::members::{Dialer, Members};
 use crate::http::client::page;
 use crate::http::health::answer;
-use crate::pb::etcdserverpb as rpc;
-use crate::transport::answer::{Answer, allow, failure, typed};
-use crate::transport::web::{Question, Web};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
@@ -16,6 +12,10 @@ use futures_util::stream::{self, StreamExt as _};
 use rpc::kv_client::KvClient;
 use rpc::watch_client::WatchClient;
 use rpc::watch_request::RequestUnion;
+use rusd_client::members::{Dialer, Members};
+use rusd_pb::etcdserverpb as rpc;
+use rusd_transport::response::{Answer, allow, failure, typed};
+use rusd_transport::web::{Question, Web};
 use std::future::ready;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

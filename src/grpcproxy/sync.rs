@@ -1,10 +1,10 @@
 //! `--endpoints-auto-sync-interval`: the proxy asks the members now and then who they are (etcd
 //! v3.5.17 `client/v3/client.go` autoSync).
 
-use super::members::Members;
-use crate::obs::log::Json;
-use crate::pb::etcdserverpb as rpc;
 use rpc::cluster_client::ClusterClient;
+use rusd_client::members::Members;
+use rusd_obs::log::Json;
+use rusd_pb::etcdserverpb as rpc;
 use std::time::Duration;
 use tonic::Status;
 

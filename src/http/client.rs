@@ -4,8 +4,6 @@ use crate::actors::handle::NodeHandle;
 use crate::http::health::{Health, LIVEZ, LocalRead, readyz};
 use crate::http::paths::is_grpc;
 use crate::http::text::versions;
-use crate::obs::metrics::metrics;
-use crate::transport::answer::{Answer, allow, failure, typed};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -16,6 +14,8 @@ use axum::http::header::{
 use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
 use axum::middleware::Next;
 use axum::routing::any;
+use rusd_obs::metrics::metrics;
+use rusd_transport::response::{Answer, allow, failure, typed};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -139,7 +139,7 @@ async fn control(
     if is_grpc(request.version(), headers) {
         return next.run(request).await;
     }
-    let tls = request.extensions().get::<crate::transport::app::PeerInfo>().is_some_and(|p| p.tls);
+    let tls = request.extensions().get::<rusd_transport::app::PeerInfo>().is_some_and(|p| p.tls);
     if !tls && !rules.hosts.is_empty() {
         let host = request_host(&request);
         if !listed(&rules.hosts, &host) {
@@ -185,5 +185,5 @@ fn request_host(request: &Request) -> String {
         Some(authority) => authority.as_str(),
         None => request.headers().get(HOST).and_then(|v| v.to_str().ok()).unwrap_or_default(),
     };
-    crate::base::url::hostname(named).to_owned()
+    rusd_base::url::hostname(named).to_owned()
 }

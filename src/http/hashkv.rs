@@ -1,14 +1,14 @@
 //! The page by which members compare their stores.
 
 use crate::actors::handle::NodeHandle;
-use crate::base::error::{self, Error};
-use crate::base::threads;
-use crate::transport::answer::{Answer, allow, refuse, typed};
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::extract::rejection::BytesRejection;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use rusd_base::error::{self, Error};
+use rusd_base::threads;
+use rusd_transport::response::{Answer, allow, refuse, typed};
 use std::sync::Arc;
 
 /// The cluster's id on answers about members.

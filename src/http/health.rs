@@ -2,14 +2,14 @@
 
 use crate::actors::handle::NodeHandle;
 use crate::actors::handle::tree::Refusal;
-use crate::base::error::{Error, Result};
-use crate::base::release;
 use crate::http::text::query;
-use crate::obs::metrics::metrics;
-use crate::pb::etcdserverpb::{AlarmType, Request};
-use crate::transport::answer::{Answer, allow, failure, plain};
 use axum::body::Body;
 use axum::http::{HeaderValue, Method, Response, StatusCode, Uri, header};
+use rusd_base::error::{Error, Result};
+use rusd_base::release;
+use rusd_obs::metrics::metrics;
+use rusd_pb::etcdserverpb::{AlarmType, Request};
+use rusd_transport::response::{Answer, allow, failure, plain};
 use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,4 @@
 //! Plain HTTP: health, version and metrics for clients; members and leases for peers.
-//! Uses: actors, base, cluster, obs, pb, transport
 
 pub mod client;
 pub mod hashkv;

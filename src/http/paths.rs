@@ -1,9 +1,9 @@
 //! Paths as Go's `net/http` wants them: who asks for `//health` is sent to `/health`.
 
-use crate::transport::answer::{failure, typed};
 use axum::body::Body;
 use axum::http::header::{CONNECTION, CONTENT_TYPE, LOCATION};
 use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, Version};
+use rusd_transport::response::{failure, typed};
 
 /// gRPC's code for a method nobody serves.
 const GRPC_UNIMPLEMENTED: HeaderValue = HeaderValue::from_static("12");

@@ -2,20 +2,20 @@
 
 use crate::actors::handle::NodeHandle;
 use crate::actors::handle::promotion_failure;
-use crate::base::error::Error;
-use crate::base::ids::MemberId;
-use crate::cluster::members::Member;
 use crate::http::hashkv::{CLUSTER_ID, HASH_KV, HashRead, Received, hash_kv};
 use crate::http::text::versions;
-use crate::pb::etcdserverpb::{self as rpc, LeaseKeepAliveRequest, LeaseKeepAliveResponse};
-use crate::pb::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
-use crate::transport::answer::{Answer, Refused, allow, failure, refuse, typed};
 use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::http::{HeaderValue, Method, Response, StatusCode};
 use axum::routing::any;
 use axum::{Extension, Router};
 use prost::Message;
+use rusd_base::error::Error;
+use rusd_base::ids::MemberId;
+use rusd_cluster::members::Member;
+use rusd_pb::etcdserverpb::{self as rpc, LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+use rusd_pb::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
+use rusd_transport::response::{Answer, Refused, allow, failure, refuse, typed};
 
 /// Bytes of a request; the messages hold two numbers.
 const LEASE_BODY_BYTES_MAX: usize = 64 * 1024;

@@ -2,14 +2,14 @@
 
 use super::*;
 use crate::actors::handle::RaftStatus;
-use crate::base::error::Error;
 use crate::grpc::testing::FakeNode;
-use crate::pb::etcdserverpb as rpc;
-use crate::pb::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use axum::body::Body;
 use axum::http::Request;
 use http_body_util::BodyExt;
 use prost::Message;
+use rusd_base::error::Error;
+use rusd_pb::etcdserverpb as rpc;
+use rusd_pb::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use std::sync::Arc;
 use std::time::Duration;
 use tower::ServiceExt;

@@ -1,10 +1,10 @@
 //! What both listeners' pages need: the version, and queries as Go's `net/http` reads them.
 
 use crate::actors::handle::NodeHandle;
-use crate::base::release;
-use crate::transport::answer::{Answer, allow, typed};
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
+use rusd_base::release;
+use rusd_transport::response::{Answer, allow, typed};
 
 /// `/version` of both listeners.
 pub(super) async fn versions(State(node): State<NodeHandle>, method: Method) -> Answer {

@@ -24,33 +24,33 @@ pub use self::install::installer;
 use self::engine::{EngineSource, defragment_if_worth_it, open_checkpoint, open_machine};
 use self::preflight::Preflight;
 use self::promotions::Promotions;
-use crate::base::clock::{Clock as _, SystemClock};
-use crate::base::ids::{ClusterId, MemberId};
-use crate::base::{pinned, release};
-use crate::cli::config::{ClusterState, Config, V2Deprecation};
-use crate::cluster::members::{Member, add_change};
-use crate::cluster::state::Cluster;
-use crate::cluster::{identity, version};
 use crate::node::discovery;
 use crate::node::join::{self, Ask};
 use crate::node::resolve;
 use crate::node::settings;
 use crate::node::standalone;
-use crate::obs::log;
-use crate::pb::etcdserverpb::InternalRaftRequest;
-use crate::pb::membershippb::ClusterVersionSetRequest;
-use crate::pb::raftpb::{Entry, HardState};
-use crate::raft::bootstrap::bootstrap;
-use crate::raft::log::LogStart;
-use crate::replica::{Agreed, EntryContent, Recovery};
-use crate::storage::beginning::Beginning;
-use crate::storage::checkpoint::{self, Checkpoint};
-use crate::storage::datadir::DataDir;
-use crate::storage::engine::Engine;
-use crate::storage::import;
-use crate::storage::snap::{self, Snap};
-use crate::storage::wal::{self, Inspected, Metadata, Wal, WalError, WalReader};
-use crate::v2::Time;
+use rusd_base::clock::{Clock as _, SystemClock};
+use rusd_base::ids::{ClusterId, MemberId};
+use rusd_base::{pinned_path, release};
+use rusd_cluster::members::{Member, add_change};
+use rusd_cluster::state::Cluster;
+use rusd_cluster::v2::Time;
+use rusd_cluster::{identity, version};
+use rusd_config::settings::{ClusterState, Config, V2Deprecation};
+use rusd_obs::log;
+use rusd_pb::etcdserverpb::InternalRaftRequest;
+use rusd_pb::membershippb::ClusterVersionSetRequest;
+use rusd_pb::raftpb::{Entry, HardState};
+use rusd_raft::bootstrap::bootstrap;
+use rusd_raft::log::LogStart;
+use rusd_state::replica::{Agreed, EntryContent, Recovery};
+use rusd_storage::checkpoint::{self, Checkpoint};
+use rusd_storage::datadir::DataDir;
+use rusd_storage::engine::Engine;
+use rusd_storage::import;
+use rusd_storage::initial_state::Beginning;
+use rusd_storage::snap::{self, Snap};
+use rusd_storage::wal::{self, Inspected, Metadata, Wal, WalError, WalReader};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,7 +98,7 @@ pub fn boot(config: &Config, ask: &dyn Ask) -> Result<Booted, String> {
             None => Err(refusal),
         }),
     };
-    booted.map_err(|error| pinned::resolve(&error).into_owned())
+    booted.map_err(|error| pinned_path::resolve(&error).into_owned())
 }
 
 /// With a reason for which the store is `given_up`, the machine is an empty one that says so.
@@ -119,12 +119,12 @@ fn recover(config: &Config, ask: &dyn Ask, given_up: Option<String>) -> Result<B
         remotes = start_new(&settled, &wal_dir, ask)?;
     } else if !(config.discovery.is_empty() && config.discovery_config.endpoints.is_empty()) {
         tracing::warn!(
-            "wal-dir" = %pinned::resolve(&wal_dir.to_string_lossy()),
+            "wal-dir" = %pinned_path::resolve(&wal_dir.to_string_lossy()),
             "discovery token is ignored since cluster already initialized; valid logs are found"
         );
     }
     let wal_dir =
-        pinned::pin(&wal_dir).map_err(|error| format!("{}: {error}", wal_dir.display()))?;
+        pinned_path::pin(&wal_dir).map_err(|error| format!("{}: {error}", wal_dir.display()))?;
     let check = |dir: &DataDir| {
         let found = read_log(config, &wal_dir)?;
         let checked = preflight::check(config, dir, (&wal_dir, &found), given_up.is_some(), ask)?;

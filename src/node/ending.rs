@@ -1,41 +1,21 @@
 //! How the process begins and ends for those who supervise it: what the service manager is told,
 //! and that the signal which stops a member ends it, in time.
 
-use crate::base::clock::{Clock, SystemClock};
-use crate::base::{files, threads};
-use crate::obs::log::{self, LogConfig, Note};
 use parking_lot::Mutex;
-use signal_hook::consts::{
-    SIGALRM, SIGINT, SIGIO, SIGPROF, SIGTERM, SIGUSR1, SIGUSR2, SIGVTALRM, SIGXCPU, SIGXFSZ,
-};
+use rusd_base::clock::{Clock, SystemClock};
+use rusd_base::signals;
+use rusd_obs::{log, systemd};
+use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use std::io;
-use std::os::linux::net::SocketAddrExt as _;
-use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Names the socket on which systemd waits for a unit of `Type=notify`.
-const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 /// Of the time that a stop may take, what is kept for its last steps.
 const LAST_STEPS: Duration = Duration::from_millis(100);
-/// A service manager that does not listen is waited for so long.
-const TELL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Of that, what the end waits for.
+/// Longest wait for systemd to take the notification that the member is stopping.
 const STOPPING_TIMEOUT: Duration = Duration::from_millis(100);
-/// Signals whose default action would end the process, and which Go's runtime ignores unless a
-/// program asks for them: scripts and supervisors send them to an etcd without harm (Go
-/// `runtime/sigtab_linux_generic.go`).
-const IGNORED: [i32; 9] =
-    [SIGUSR1, SIGUSR2, SIGALRM, SIGVTALRM, SIGPROF, SIGXCPU, SIGXFSZ, SIGIO, SIGPWR];
-/// The same for the real-time signals, the first of which belong to the C library.
-const IGNORED_REAL_TIME: std::ops::RangeInclusive<i32> = 35..=64;
-/// Power is about to fail, says an init; the library has no name for it.
-const SIGPWR: i32 = 30;
-
 /// What a signal finds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -60,7 +40,7 @@ pub struct Stop {
 impl Stop {
     /// Takes the signals; a stop may take as long as `limit`.
     pub fn watch(limit: Duration) -> io::Result<Stop> {
-        ignore_signals()?;
+        signals::ignore_unused()?;
         let mut signals = Signals::new([SIGTERM, SIGINT])?;
         let (ask, asked) = watch::channel(None);
         // Decides between a signal and a member that has just become ready.
@@ -92,7 +72,7 @@ impl Stop {
     /// The member serves from now on, which the service manager is told.
     pub fn ready(&self) {
         *self.phase.lock() = Phase::Serving;
-        tell("READY=1");
+        systemd::notify("READY=1");
     }
 
     /// Resolves when the process is asked to end.
@@ -122,34 +102,11 @@ impl Stop {
     }
 }
 
-/// Runs a program that is no member until the process is ended. Otherwise what went wrong.
-pub(super) fn run_program(
-    log: LogConfig,
-    running: &Note,
-    work: impl Future<Output = Result<(), String>>,
-) -> Result<(), String> {
-    log::init(&log)?;
-    log::write_note(running, &log);
-    files::raise_limit();
-    ignore_signals().map_err(|error| error.to_string())?;
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    let runtime = runtime.worker_threads(threads::count()).enable_all().build();
-    runtime.map_err(|error| error.to_string())?.block_on(work)
-}
-
-/// Has signals that mean nothing here do nothing.
-pub(super) fn ignore_signals() -> io::Result<()> {
-    // The library has no way to ignore one; nobody looks at this.
-    let seen = Arc::<AtomicBool>::default();
-    let mut ignored = IGNORED.into_iter().chain(IGNORED_REAL_TIME);
-    ignored.try_for_each(|signal| signal_hook::flag::register(signal, seen.clone()).map(drop))
-}
-
 /// Tells the service manager on a thread of its own, and goes on even if that one does not listen.
 fn tell_of_stopping() {
     let (done, told) = mpsc::channel();
     let spawned = std::thread::Builder::new().name("rusd-stopping".into()).spawn(move || {
-        tell("STOPPING=1");
+        systemd::notify("STOPPING=1");
         let _ = done.send(());
     });
     if spawned.is_ok() {
@@ -165,24 +122,4 @@ fn end_by(signal: i32) -> ! {
         let _ = signal_hook::low_level::emulate_default_handler(signal);
     }
     std::process::exit(0);
-}
-
-/// Tells the service manager, if there is one that asked to be told.
-pub(super) fn tell(state: &str) {
-    let Some(name) = std::env::var_os(NOTIFY_SOCKET).filter(|name| !name.is_empty()) else {
-        return;
-    };
-    let address = match name.as_bytes().strip_prefix(b"@") {
-        Some(name) => SocketAddr::from_abstract_name(name),
-        None => SocketAddr::from_pathname(&name),
-    };
-    let told = address.and_then(|address| {
-        let socket = UnixDatagram::unbound()?;
-        socket.set_write_timeout(Some(TELL_TIMEOUT))?;
-        socket.send_to_addr(state.as_bytes(), &address)
-    });
-    match told {
-        Ok(_) => tracing::info!(state, "told the service manager"),
-        Err(error) => tracing::error!(state, %error, "failed to tell the service manager"),
-    }
 }

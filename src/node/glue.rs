@@ -2,17 +2,17 @@
 
 use crate::actors::messages::{ToDiskKeeper, ToRaft};
 use crate::actors::published::Published;
-use crate::base::ids::{ClusterId, MemberId};
-use crate::base::url::Url;
-use crate::cli::config::V2Deprecation;
-use crate::cluster::members::Member;
-use crate::cluster::state::Cluster;
 use crate::node::boot;
 use crate::node::join::Ask;
-use crate::pb::raftpb::{Message, MessageType};
-use crate::transport::rafthttp::{self, RaftSink, StepError};
-use crate::transport::tls::Connector;
 use actix::Recipient;
+use rusd_base::ids::{ClusterId, MemberId};
+use rusd_base::url::Url;
+use rusd_cluster::members::Member;
+use rusd_cluster::state::Cluster;
+use rusd_config::settings::V2Deprecation;
+use rusd_pb::raftpb::{Message, MessageType};
+use rusd_rafthttp::{self as rafthttp, RaftSink, StepError};
+use rusd_transport::tls::Connector;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::oneshot;

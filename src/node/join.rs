@@ -2,14 +2,14 @@
 //! has not been one of them before (etcd v3.5.17 `etcdserver/cluster_util.go` and
 //! `membership/cluster.go` ValidateClusterAndAssignIDs).
 
-use crate::base::clock::{Clock, SystemClock};
-use crate::base::ids::{ClusterId, MemberId};
-use crate::base::release;
-use crate::base::url::Url;
-use crate::cli::config::Config;
-use crate::cluster::members::Member;
-use crate::cluster::version::{self, Version};
 use crate::node::resolve;
+use rusd_base::clock::{Clock, SystemClock};
+use rusd_base::ids::{ClusterId, MemberId};
+use rusd_base::release;
+use rusd_base::url::Url;
+use rusd_cluster::members::Member;
+use rusd_cluster::version::{self, Version};
+use rusd_config::settings::Config;
 use std::time::Duration;
 
 /// How long one member may take to name the members to one that wants to join.
@@ -44,7 +44,7 @@ pub struct JoinedCluster {
 fn others(config: &Config) -> Vec<Url> {
     let others = config.initial_cluster.iter().filter(|(name, _)| *name != config.name);
     let mut urls: Vec<Url> = others.flat_map(|(_, urls)| urls.iter().cloned()).collect();
-    crate::base::url::sort(&mut urls);
+    rusd_base::url::sort(&mut urls);
     urls
 }
 
@@ -85,7 +85,7 @@ fn own_id(
     let mut own = None;
     for member in existing {
         let mut urls = parse(&member.peer_urls);
-        crate::base::url::sort(&mut urls);
+        rusd_base::url::sort(&mut urls);
         let mut last = "none".to_owned();
         let same_text = flags.iter().find(|(_, flag)| *flag == urls);
         let matched = same_text.or_else(|| {
@@ -274,7 +274,7 @@ mod tests {
     fn a_member_that_was_there_does_not_begin_anew() {
         let cluster = "--initial-cluster=a=http://a:1,b=http://b:1";
         let own = "--initial-advertise-peer-urls=http://a:1";
-        let config = crate::cli::tests::serve(&["--name=a", cluster, own]);
+        let config = rusd_config::testing::serve(&["--name=a", cluster, own]);
         let ask = Versions(Vec::new(), Ok(false));
         let check = |id| not_bootstrapped(&config, MemberId(id), &ask);
         assert_eq!(check(7), Err("member 7 has already been bootstrapped".to_owned()));

@@ -8,20 +8,12 @@
 //! At a stop a leader hands over, the ports close, RaftActor writes its last commit index and
 //! StoreActor its position; that may take two election timeouts, since the log has everything. Then
 //! etcd's database file is brought up to date, however long the disk needs.
-//! Uses: actors, apply, auth, base, cli, cluster, gateway, grpc, grpcproxy, history, http, lease,
-//! mvcc, obs, pb, raft, replica, storage, transport, v2, v2http
 
 mod boot;
-pub mod check_cluster;
-pub mod check_data;
-pub mod check_upgrade;
-mod client_srv;
 pub mod default_host;
 mod discovery;
 mod ending;
 mod glue;
-pub mod grpcproxy;
-pub mod history;
 mod join;
 mod publish;
 mod resolve;
@@ -30,17 +22,26 @@ mod serve;
 mod settings;
 mod standalone;
 mod start;
-pub mod tcpproxy;
+
+// The commands' former paths, which programs may depend on.
+#[doc(hidden)]
+pub use {
+    crate::grpcproxy::command as grpcproxy,
+    rusd_tools::check::{
+        cluster as check_cluster, data_dir as check_data, upgrade as check_upgrade,
+    },
+    rusd_tools::{gateway as tcpproxy, history},
+};
 
 use crate::actors::rt;
-use crate::base::threads;
-use crate::cli::config::Config;
 use crate::grpc::traces::Tracer;
 use crate::node::boot::Booted;
 use crate::node::ending::Stop;
 use crate::node::start::Member;
-use crate::transport::tls::Connector;
 use futures_util::FutureExt as _;
+use rusd_base::threads;
+use rusd_config::settings::Config;
+use rusd_transport::tls::Connector;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -50,7 +51,7 @@ const STOP_ELECTIONS: u32 = 2;
 
 /// Runs a member until it is told to stop, and ends the process.
 pub fn run(config: Config) -> ! {
-    crate::base::files::raise_limit();
+    rusd_base::file_limit::raise_limit();
     config.release.clone().set();
     let election_timeout = Duration::from_millis(config.election_timeout_ms);
     let stop = match Stop::watch(STOP_ELECTIONS * election_timeout) {
@@ -75,8 +76,8 @@ pub fn run(config: Config) -> ! {
 }
 
 fn fail(error: &str) -> ! {
-    crate::obs::log::fatal_line("failed to start or run the member", &[("error", &error)]);
-    crate::obs::log::exit(1);
+    rusd_obs::log::fatal_line("failed to start or run the member", &[("error", &error)]);
+    rusd_obs::log::exit(1);
 }
 
 async fn member(config: Config, stop: &Stop) -> Result<(), String> {

@@ -1,8 +1,8 @@
 //! Whether two lists of URLs mean the same addresses although they differ as text (etcd v3.5.17
 //! pkg/netutil/netutil.go).
 
-use crate::base::url::{self, Url};
-use crate::transport::addresses;
+use rusd_base::url::{self, Url};
+use rusd_transport::addresses;
 use std::time::Duration;
 
 /// Pause before a name is looked up again.

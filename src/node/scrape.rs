@@ -1,15 +1,15 @@
 //! Brings the values that others publish into the metrics, when somebody asks for the page.
 
 use crate::actors::published::Published;
-use crate::apply::QUOTA_BYTES_DEFAULT;
-use crate::base::ids::MemberId;
-use crate::base::release;
-use crate::cli::config::Config;
-use crate::mvcc::Reader;
-use crate::obs::metrics::metrics;
-use crate::transport::tls::TlsInfo;
 use parking_lot::Mutex;
 use prometheus::IntCounter;
+use rusd_base::ids::MemberId;
+use rusd_base::release;
+use rusd_config::settings::Config;
+use rusd_mvcc::Reader;
+use rusd_obs::metrics::metrics;
+use rusd_state::apply::QUOTA_BYTES_DEFAULT;
+use rusd_transport::tls::TlsInfo;
 use std::sync::Arc;
 
 pub struct Scrape {
@@ -111,10 +111,10 @@ impl Scrape {
 mod tests {
     use super::*;
     use crate::actors::testing::published;
-    use crate::apply::{Machine, Options};
-    use crate::mvcc::backend::MemBackend;
-    use crate::pb::etcdserverpb as rpc;
-    use crate::raft::driver::Standing;
+    use rusd_mvcc::backend::MemBackend;
+    use rusd_pb::etcdserverpb as rpc;
+    use rusd_raft::driver::Standing;
+    use rusd_state::apply::{Machine, Options};
 
     #[test]
     fn a_scrape_shows_what_is_published() {

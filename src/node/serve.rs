@@ -3,10 +3,6 @@
 use crate::actors::core::Core;
 use crate::actors::messages::{ToDiskKeeper, ToStore};
 use crate::actors::published::Published;
-use crate::base::release;
-use crate::base::threads;
-use crate::base::url::Url;
-use crate::cli::config::{Config, MetricsDetail, TlsConfig};
 use crate::gateway::{self, Gateway};
 use crate::grpc::port::Port;
 use crate::grpc::traces::{self, Tracer};
@@ -14,27 +10,25 @@ use crate::grpc::{self, GrpcOptions, Reads};
 use crate::http;
 use crate::node::scrape::{self, Scrape};
 use crate::node::start::Member;
-use crate::obs::log::known;
-use crate::pb::etcdserverpb as rpc;
-use crate::transport::app::App;
-use crate::transport::edge_threads::EdgeThreads;
-use crate::transport::http1::{Answers, Signal};
-use crate::transport::listen::{self, Listener, ServeOptions};
-use crate::transport::rafthttp::{disk_notice, stores};
-use crate::transport::tls::{self, TlsInfo};
 use crate::v2http;
 use parking_lot::Mutex;
+use rusd_base::release;
+use rusd_base::threads;
+use rusd_base::url::Url;
+use rusd_config::settings::{Config, MetricsDetail, TlsConfig};
+use rusd_obs::log::known;
+use rusd_pb::etcdserverpb as rpc;
+use rusd_rafthttp::{disk_notice, stores};
+use rusd_transport::app::App;
+use rusd_transport::connection_workers::EdgeThreads;
+use rusd_transport::http1::{Answers, Signal};
+use rusd_transport::listen::{self, Listener, ServeOptions};
+use rusd_transport::tls::{self, TlsInfo};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Interval of the server's pings when the flags leave it open (grpc-go's default).
-const PING_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
-/// Time a ping may stay unanswered then (grpc-go's default).
-const PING_TIMEOUT: Duration = Duration::from_secs(20);
-/// grpc-go raises shorter intervals to this one.
-const PING_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Shortest interval of watch progress notices (etcd: minWatchProgressInterval).
 const WATCH_PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// How long a stop waits for clients of HTTP/1 to take the ends of their answers: they are on their
@@ -189,16 +183,6 @@ pub fn peers(
         };
         spawn(listener, options, app.clone(), stopping.clone());
     }
-}
-
-/// Interval of pings and how long one may stay unanswered. etcd passes its flags on only if both
-/// are set (etcd v3.5.17 `server/embed/etcd.go` serveClients), and grpc-go has defaults for the
-/// rest and a shortest interval.
-pub(super) fn keepalive(interval: Duration, timeout: Duration) -> (Duration, Duration) {
-    if interval.is_zero() || timeout.is_zero() {
-        return (PING_INTERVAL, PING_TIMEOUT);
-    }
-    (interval.max(PING_INTERVAL_MIN), timeout)
 }
 
 fn announce(port: &ClientPort) {
@@ -361,7 +345,7 @@ pub fn clients(
     let web = guarded(routes);
     let both = Port { pages: guarded(beside_grpc), calls: services };
     let (keepalive_interval, keepalive_timeout) =
-        keepalive(config.grpc_keepalive_interval, config.grpc_keepalive_timeout);
+        listen::keepalive(config.grpc_keepalive_interval, config.grpc_keepalive_timeout);
     let threads = EdgeThreads::start(threads::count())
         .map_err(|error| format!("failed to start the threads of client connections: {error}"))?;
     let threads = Arc::new(threads);
@@ -411,7 +395,7 @@ pub async fn removed(shared: &Published) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::tests::serve as config_of;
+    use rusd_config::testing::serve as config_of;
 
     #[tokio::test]
     async fn serve_reuse_port_lets_two_bind() {
@@ -442,7 +426,7 @@ mod tests {
             (seconds(0), seconds(5), (seconds(7200), seconds(20))),
             (seconds(30), seconds(0), (seconds(7200), seconds(20))),
         ] {
-            assert_eq!(keepalive(interval, timeout), want);
+            assert_eq!(listen::keepalive(interval, timeout), want);
         }
     }
 }

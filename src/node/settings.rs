@@ -1,12 +1,12 @@
 //! The line with which etcd begins its log: everything that the member was told, by etcd's names.
 //! What reads an etcd's settings out of its log finds them here, too.
 
-use crate::apply::QUOTA_BYTES_DEFAULT;
-use crate::base::govalue::duration_text;
-use crate::base::release;
-use crate::base::url::Url;
-use crate::cli::config::{AutoCompaction, ClusterState, Config};
-use crate::obs::log::{Note, known};
+use rusd_base::govalue::duration_text;
+use rusd_base::release;
+use rusd_base::url::Url;
+use rusd_config::settings::{AutoCompaction, ClusterState, Config};
+use rusd_obs::log::{Note, known};
+use rusd_state::apply::QUOTA_BYTES_DEFAULT;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -2,11 +2,11 @@
 //! committed without anybody's vote (etcd v3.5.17 `server/etcdserver/raft.go`
 //! restartAsStandaloneNode, createConfigChangeEnts).
 
-use crate::base::ids::MemberId;
-use crate::cluster::members::{self, Member, Members};
-use crate::pb::raftpb::{ConfChange, Entry, EntryType, HardState};
-use crate::raft::driver::Change;
 use prost::Message as _;
+use rusd_base::ids::MemberId;
+use rusd_cluster::members::{self, Member, Members};
+use rusd_pb::raftpb::{ConfChange, Entry, EntryType, HardState};
+use rusd_raft::driver::Change;
 
 /// Up to which entry the log stays. Entries behind the commit index may have been acknowledged, and
 /// the commit index that says so not be on the disk: they stay, up to the first change of members,
@@ -77,7 +77,7 @@ fn changes(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::driver::Change;
+    use rusd_raft::driver::Change;
 
     const OWN: MemberId = MemberId(2);
 

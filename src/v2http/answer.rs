@@ -1,12 +1,12 @@
 //! Answers in the shapes of etcd's v2 API: events and errors of the tree, and its other errors.
 
 use crate::actors::handle::tree::Refusal;
-use crate::base::gojson;
 use crate::grpc::admission::AdmissionError;
-use crate::transport::answer::typed;
-use crate::v2::{Code, Error, KEYS};
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode};
+use rusd_base::gojson;
+use rusd_cluster::v2::{Code, Error, KEYS};
+use rusd_transport::response::typed;
 use serde::Serialize;
 
 /// The type of nearly everything that is said here.

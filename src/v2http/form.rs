@@ -1,9 +1,9 @@
 //! Forms and escapes as Go's `net/http` and `net/url` read them.
 
-use crate::transport::http1::LongQuery;
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, Method, Request};
+use rusd_transport::http1::LongQuery;
 
 /// Largest form of a body (Go's `net/http` parsePostForm).
 const FORM_BYTES_MAX: usize = 10 * 1024 * 1024;

@@ -3,14 +3,14 @@
 use super::answer::{Failure, json};
 use super::{Api, Call};
 use crate::actors::handle::{Core, Node as _};
-use crate::base::error::Error;
-use crate::base::ids::MemberId;
-use crate::base::url::{self, Url};
-use crate::pb::etcdserverpb as rpc;
-use crate::transport::answer::{failure, no_content, plain};
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, Method, Request, Response, StatusCode};
+use rusd_base::error::Error;
+use rusd_base::ids::MemberId;
+use rusd_base::url::{self, Url};
+use rusd_pb::etcdserverpb as rpc;
+use rusd_transport::response::{failure, no_content, plain};
 use serde::{Deserialize, Serialize};
 
 /// Largest body: a list of URLs.

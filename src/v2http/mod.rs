@@ -3,7 +3,6 @@
 //!
 //! What it changes goes through the log as requests that every etcd of the cluster applies, too.
 //! The tree that it reads and watches is this member's (`actors/store/tree.rs`).
-//! Uses: actors, base, grpc, http, mvcc, obs, pb, transport, v2
 
 mod answer;
 mod auth;
@@ -14,12 +13,8 @@ mod request;
 mod stats;
 
 use crate::actors::handle::{Core, Node as _};
-use crate::base::clock::{Clock as _, SystemClock};
 use crate::grpc::admission::Admission;
 use crate::http::paths::detour;
-use crate::transport::answer::{Answer, allow, failure, plain};
-use crate::transport::app::PeerInfo;
-use crate::transport::http1::Signal;
 use auth::Users;
 use axum::Router;
 use axum::body::Body;
@@ -28,6 +23,10 @@ use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderValue, Method, Response, StatusCode};
 use axum::response::IntoResponse as _;
 use axum::routing::any;
+use rusd_base::clock::{Clock as _, SystemClock};
+use rusd_transport::app::PeerInfo;
+use rusd_transport::http1::Signal;
+use rusd_transport::response::{Answer, allow, failure, plain};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
@@ -154,7 +153,7 @@ fn below(path: &[u8], root: &[u8]) -> Option<Vec<u8>> {
     if rest[0] != b'/' {
         return None;
     }
-    let mut clean = crate::v2::path::clean(rest);
+    let mut clean = rusd_cluster::v2::path::clean(rest);
     if rest.ends_with(b"/") && clean != b"/" {
         clean.push(b'/');
     }

@@ -2,10 +2,10 @@
 //! parseKeyRequest).
 
 use super::form::Form;
-use crate::base::govalue;
-use crate::pb::etcdserverpb as rpc;
-use crate::v2::{Code, Error, KEYS, path};
 use axum::http::Method;
+use rusd_base::govalue;
+use rusd_cluster::v2::{Code, Error, KEYS, path};
+use rusd_pb::etcdserverpb as rpc;
 use std::time::Duration;
 
 /// Nanoseconds in a second.

@@ -4,13 +4,13 @@
 use super::Api;
 use super::answer::{Failure, json_text};
 use crate::actors::handle::Node as _;
-use crate::base::clock::{Clock as _, SystemClock};
-use crate::base::gojson;
-use crate::base::govalue::duration_text;
-use crate::transport::rafthttp::{Rate, Traffic};
-use crate::v2::Time;
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
+use rusd_base::clock::{Clock as _, SystemClock};
+use rusd_base::gojson;
+use rusd_base::govalue::duration_text;
+use rusd_cluster::v2::Time;
+use rusd_rafthttp::{Rate, Traffic};
 use std::time::Duration;
 
 /// A moment and how long ago it was.

@@ -1,12 +1,12 @@
 //! Clients: what they ask, and what they wait for. An operation whose answer does not come is one
 //! whose outcome is unknown.
 
-use crate::chance::Chance;
 use crate::users::Admin;
 use bytes::Bytes;
-use rusd::apply::Reply;
-use rusd::base::error::Error;
-use rusd::pb::etcdserverpb as rpc;
+use rusd_base::error::Error;
+use rusd_pb::etcdserverpb as rpc;
+use rusd_state::apply::Reply;
+use rusd_testkit::TestRng;
 use std::collections::BTreeMap;
 
 pub const CLIENTS: u64 = 6;
@@ -54,7 +54,7 @@ pub enum Call {
 
 /// See the module.
 pub struct Clients {
-    chance: Chance,
+    chance: TestRng,
     ops: BTreeMap<u64, Op>,
     numbers: u64,
     leases: [i64; LEASES],
@@ -70,7 +70,7 @@ pub struct Clients {
 impl Clients {
     pub fn new(seed: u64, users: bool) -> Clients {
         Clients {
-            chance: Chance::new(seed),
+            chance: TestRng::new(seed),
             ops: BTreeMap::new(),
             numbers: 0,
             leases: [0; LEASES],

@@ -1,16 +1,16 @@
 //! A member's disk: a log of records of which a crash keeps what is synced and a part of the rest,
 //! and the store's rows, which are never synced and of which a crash may lose the newest batches.
 
-use crate::chance::Chance;
 use bytes::Bytes;
-use rusd::cluster::state::Cluster;
-use rusd::mvcc::BUCKETS;
-use rusd::mvcc::backend::{
+use rusd_cluster::state::Cluster;
+use rusd_mvcc::BUCKETS;
+use rusd_mvcc::backend::{
     Backend, BackendError, Batch, Bucket, MemBackend, Part, Piece, RowReader,
 };
-use rusd::pb::raftpb::{Entry, HardState};
-use rusd::raft::log::{Archive, LogSummary};
-use rusd::storage::wal::promise::Reach;
+use rusd_pb::raftpb::{Entry, HardState};
+use rusd_raft::log::{Archive, LogSummary};
+use rusd_storage::wal::sync_watermark::Reach;
+use rusd_testkit::TestRng;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -140,7 +140,7 @@ impl Disk {
     }
 
     /// The machine loses power: what is not synced is kept up to some record.
-    pub fn crash(&self, now: u64, chance: &mut Chance) {
+    pub fn crash(&self, now: u64, chance: &mut TestRng) {
         let mut log = self.log();
         let kept = kept(&log, now);
         let more = chance.below((log.records.len() - kept) as u64 + 1) as usize;
@@ -150,7 +150,7 @@ impl Disk {
     }
 
     /// The log of a member that is down loses its end, from any record on.
-    pub fn cut(&self, chance: &mut Chance) {
+    pub fn cut(&self, chance: &mut TestRng) {
         let mut log = self.log();
         let count = log.records.len() as u64;
         let most = if chance.one_in(2) { count } else { count.min(SHORT_CUT_MAX) };
@@ -263,7 +263,7 @@ impl Engine {
     }
 
     /// What a crash leaves: everything but some of the newest batches.
-    pub fn after_crash(&self, chance: &mut Chance) -> Engine {
+    pub fn after_crash(&self, chance: &mut TestRng) -> Engine {
         let batches = self.batches();
         let flushed = self.flushed.load(Ordering::Relaxed);
         let newest = (batches.len() - self.imported.max(flushed)) as u64;

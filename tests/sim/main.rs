@@ -2,7 +2,6 @@
 //! docs/decisions/simulation.md for what is real in it.
 
 mod bug;
-mod chance;
 mod clients;
 mod clock;
 mod disk;

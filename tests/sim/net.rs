@@ -1,6 +1,6 @@
 //! The network between members: it loses, doubles, delays and cuts off, one way or both.
 
-use crate::chance::Chance;
+use rusd_testkit::TestRng;
 use std::collections::BTreeSet;
 
 /// Longest time that a message takes while the network is well, in microseconds.
@@ -22,7 +22,7 @@ pub struct Net {
 
 impl Net {
     /// After how long a message arrives: never, once, or twice.
-    pub fn arrivals(&self, from: u64, to: u64, chance: &mut Chance) -> Vec<u64> {
+    pub fn arrivals(&self, from: u64, to: u64, chance: &mut TestRng) -> Vec<u64> {
         if self.cut.contains(&(from, to)) || self.loss > 0 && chance.one_in(self.loss) {
             return Vec::new();
         }
@@ -43,7 +43,7 @@ impl Net {
     }
 
     /// Changes for the worse, or the better.
-    pub fn change(&mut self, ids: &[u64], chance: &mut Chance) {
+    pub fn change(&mut self, ids: &[u64], chance: &mut TestRng) {
         self.loss = [0, 0, 50, 10, 3][chance.below(5) as usize];
         self.doubles = [0, 20, 5][chance.below(3) as usize];
         self.slow = chance.one_in(3);

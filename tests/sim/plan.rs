@@ -1,6 +1,6 @@
 //! What is special about a seed's world, besides what goes wrong in all of them.
 
-use crate::chance::{Chance, mix};
+use rusd_testkit::{TestRng, mix};
 
 /// Sets the choice apart from what happens in the world afterwards.
 const SALT: u64 = 0x70_6c_61_6e;
@@ -33,7 +33,7 @@ pub struct Plan {
 impl Plan {
     /// The same for a seed each time.
     pub fn of(seed: u64) -> Plan {
-        let mut chance = Chance::new(mix(seed ^ SALT));
+        let mut chance = TestRng::new(mix(seed ^ SALT));
         let damage = seed >= DAMAGE_FROM;
         Plan {
             damage,

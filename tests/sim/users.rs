@@ -1,11 +1,11 @@
 //! Users, roles and their permissions, in the seeds that have them: root sets them up, turns
 //! authentication on, and changes them from then on while the others work.
 
-use crate::chance::Chance;
-use rusd::auth::ROOT;
-use rusd::pb::authpb::permission::Type;
-use rusd::pb::authpb::{Permission, UserAddOptions};
-use rusd::pb::etcdserverpb as rpc;
+use rusd_pb::authpb::permission::Type;
+use rusd_pb::authpb::{Permission, UserAddOptions};
+use rusd_pb::etcdserverpb as rpc;
+use rusd_state::auth::ROOT;
+use rusd_testkit::TestRng;
 
 /// Users besides root.
 const USERS: u64 = 3;
@@ -47,7 +47,7 @@ impl Admin {
     }
 
     /// The next request: of the beginning in its order, or anything.
-    pub fn next(&self, chance: &mut Chance) -> rpc::InternalRaftRequest {
+    pub fn next(&self, chance: &mut TestRng) -> rpc::InternalRaftRequest {
         match beginning().into_iter().nth(self.done) {
             Some(request) => request,
             None => change(chance),
@@ -73,7 +73,7 @@ fn beginning() -> Vec<rpc::InternalRaftRequest> {
     all
 }
 
-fn change(chance: &mut Chance) -> rpc::InternalRaftRequest {
+fn change(chance: &mut TestRng) -> rpc::InternalRaftRequest {
     let (user, role) = (user(chance.below(USERS)), role(chance.below(ROLES)));
     let (key, range_end) = RANGES[chance.below(RANGES.len() as u64) as usize];
     let kind = KINDS[chance.below(KINDS.len() as u64) as usize];

@@ -3,13 +3,13 @@
 use super::{AuthAddr, Proven, Provider, Work};
 use crate::actors::handle::auth::{Credentials, Identity};
 use crate::actors::published::Published;
-use crate::auth::{AuthReader, password};
-use crate::base::clock::Clock;
-use crate::base::error::{Error, Result};
-use crate::base::limits::ACTOR_RESTARTS_MAX;
-use crate::lease::LeaseReader;
 use bytes::Bytes;
 use ring::rand::{SecureRandom as _, SystemRandom};
+use rusd_base::clock::Clock;
+use rusd_base::error::{Error, Result};
+use rusd_base::limits::ACTOR_RESTARTS_MAX;
+use rusd_state::auth::{AuthReader, password};
+use rusd_state::lease::LeaseReader;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};

@@ -3,13 +3,13 @@
 use super::key_files::KeyFiles;
 use super::keys::Keys;
 use crate::actors::handle::auth::Identity;
-use crate::base::error::{Error, Result};
-use crate::base::limits::{JWT_CACHED_BYTES_MAX, JWT_CACHED_MAX};
-use crate::obs::metrics::metrics;
 use arc_swap::ArcSwap;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::{Mutex, RwLock};
+use rusd_base::error::{Error, Result};
+use rusd_base::limits::{JWT_CACHED_BYTES_MAX, JWT_CACHED_MAX};
+use rusd_obs::metrics::metrics;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -7,7 +7,6 @@
 //! index. Who comes with the token waits until that entry is applied. Name and auth revision travel
 //! in the head of what the user asks for, and apply refuses an older revision. JSON web tokens are
 //! signed after the entry and need no table.
-//! Uses: apply, auth, base, lease, obs, pb
 
 pub mod handle;
 mod jwt;
@@ -26,10 +25,10 @@ pub use proven::Proven;
 pub use provider::Provider;
 
 use crate::actors::rt::{Handles, Life, Restartable, Supervised};
-use crate::base::clock::Clock;
-use crate::base::error::Error;
-use crate::base::failpoint;
 use actix::{Addr, Message};
+use rusd_base::clock::Clock;
+use rusd_base::error::Error;
+use rusd_base::failpoint;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;

@@ -2,9 +2,9 @@
 //! that others wait for.
 
 use crate::actors::rt;
-use crate::base::limits::PASSWORD_WORK_MAX;
-use crate::base::threads;
 use parking_lot::Mutex;
+use rusd_base::limits::PASSWORD_WORK_MAX;
+use rusd_base::threads;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};

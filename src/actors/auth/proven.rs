@@ -3,10 +3,10 @@
 //! random bytes without a key that only this process has and that ends with it; a wrong password
 //! costs as much as ever. Why: docs/decisions/proven-passwords.md.
 
-use crate::base::limits::PROVEN_MAX;
 use parking_lot::Mutex;
 use ring::hmac;
 use ring::rand::SystemRandom;
+use rusd_base::limits::PROVEN_MAX;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 

@@ -3,7 +3,7 @@
 
 use super::jwt::Jwt;
 use super::tokens::Tokens;
-use crate::apply::TokenChange;
+use rusd_state::apply::TokenChange;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

@@ -2,8 +2,8 @@
 //! member itself makes requests.
 
 use crate::actors::published::Published;
-use crate::auth::{AuthReader, ROOT};
-use crate::pb::etcdserverpb as rpc;
+use rusd_pb::etcdserverpb as rpc;
+use rusd_state::auth::{AuthReader, ROOT};
 use tokio::sync::watch;
 
 impl Published {

@@ -1,9 +1,9 @@
 //! Simple tokens: who holds which, and until when. StoreActor adds and voids them as it applies
 //! entries, before it answers; edges look them up and renew them; AuthActor removes what is over.
 
-use crate::apply::TokenChange;
-use crate::base::limits::TOKENS_MAX;
 use parking_lot::{Mutex, RwLock};
+use rusd_base::limits::TOKENS_MAX;
+use rusd_state::apply::TokenChange;
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;

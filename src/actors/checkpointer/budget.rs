@@ -1,6 +1,6 @@
 //! What checkpoints may cost the disk: as much as the log costs it, and a little more each second.
 
-use crate::base::limits::{CHECKPOINT_BYTES_AT_FIRST, CHECKPOINT_BYTES_PER_SECOND};
+use rusd_base::limits::{CHECKPOINT_BYTES_AT_FIRST, CHECKPOINT_BYTES_PER_SECOND};
 use std::time::{Duration, Instant};
 
 /// A checkpoint may always save for this many of its kind.

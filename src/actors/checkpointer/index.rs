@@ -1,7 +1,7 @@
 //! When the key index is saved, so that a start finds one.
 
 use super::budget::Budget;
-use crate::mvcc::Reader;
+use rusd_mvcc::Reader;
 use std::time::{Duration, Instant};
 
 /// How old the newest part may become before changes that are few are saved as well: a compaction

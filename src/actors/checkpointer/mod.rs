@@ -8,7 +8,6 @@
 //! then the engine. RaftActor records it in the WAL and lets go of the segments that neither a
 //! start nor a member that is a little behind needs. This thread removes those, and old `.snap`
 //! files.
-//! Uses: apply, base, mvcc, obs, replica, storage
 
 mod budget;
 mod index;
@@ -22,24 +21,24 @@ pub use trigger::Trigger;
 use crate::actors::messages::{ToRaft, ToStore};
 use crate::actors::published::Published;
 use crate::actors::rt;
-use crate::apply::Machine;
-use crate::base::clock::Clock;
-use crate::base::limits::CHECKPOINT_LAG_BYTES;
-use crate::mvcc::Reader;
-use crate::mvcc::backend::{Backend as _, BackendError};
-use crate::obs::log::known;
-use crate::obs::metrics::metrics;
-use crate::replica::{CatchUp, Point};
-use crate::storage::checkpoint::{Checkpoint, CheckpointError, Way};
-use crate::storage::engine::{Current, Engine};
-use crate::storage::snap::{self, Received, Snap};
-use crate::storage::wal::Released;
 use actix::Recipient;
 use budget::Budget;
 use index::IndexSaver;
 use installer::InstallThread;
 use parking_lot::{Condvar, Mutex};
 use rest::Rest;
+use rusd_base::clock::Clock;
+use rusd_base::limits::CHECKPOINT_LAG_BYTES;
+use rusd_mvcc::Reader;
+use rusd_mvcc::backend::{Backend as _, BackendError};
+use rusd_obs::log::known;
+use rusd_obs::metrics::metrics;
+use rusd_state::apply::Machine;
+use rusd_state::replica::{CatchUp, Point};
+use rusd_storage::checkpoint::{Checkpoint, CheckpointError, Way};
+use rusd_storage::engine::{Current, Engine};
+use rusd_storage::snap::{self, Received, Snap};
+use rusd_storage::wal::Released;
 use scrub::Scrubber;
 use std::collections::VecDeque;
 use std::path::PathBuf;

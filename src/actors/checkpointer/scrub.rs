@@ -1,7 +1,7 @@
 //! When the database file is read for damage that nobody has met yet.
 
-use crate::storage::engine::Engine;
 use bytes::Bytes;
+use rusd_storage::engine::Engine;
 use std::time::{Duration, Instant};
 
 /// So many bytes of rows are read at a time, and so often: a gigabyte in 17 minutes.

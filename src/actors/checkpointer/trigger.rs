@@ -2,10 +2,10 @@
 
 use super::{CheckpointerHandle, Replacement};
 use crate::actors::messages::ToStore;
-use crate::base::limits::LOG_BYTES_PER_SNAPSHOT_MAX;
-use crate::base::release;
-use crate::replica::Point;
 use actix::Recipient;
+use rusd_base::limits::LOG_BYTES_PER_SNAPSHOT_MAX;
+use rusd_base::release;
+use rusd_state::replica::Point;
 use std::time::{Duration, Instant};
 
 /// So long after an entry of the v2 store was applied a snapshot is wanted. etcd 3.6 ends at a
@@ -91,9 +91,9 @@ impl Trigger {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::clock::{Clock as _, SystemClock};
-    use crate::pb::raftpb::ConfState;
-    use crate::v2::Store;
+    use rusd_base::clock::{Clock as _, SystemClock};
+    use rusd_cluster::v2::Store;
+    use rusd_pb::raftpb::ConfState;
 
     #[test]
     fn a_snapshot_is_due_after_entries_or_bytes_while_few_wait() {

@@ -3,16 +3,16 @@
 
 use crate::actors::core::Answer;
 use crate::actors::published::Published;
-use crate::base::error::{Error, Result};
-use crate::base::ids::{ClusterId, MemberId};
-use crate::base::release;
-use crate::base::threads;
-use crate::mvcc::Reader;
-use crate::mvcc::corrupt::{self, AtStart, Finding, KvHash, PeerHash};
-use crate::obs::log::known;
-use crate::pb::etcdserverpb as rpc;
-use crate::transport::rafthttp::{HashError, get_hash_kv};
-use crate::transport::tls::Connector;
+use rusd_base::error::{Error, Result};
+use rusd_base::ids::{ClusterId, MemberId};
+use rusd_base::release;
+use rusd_base::threads;
+use rusd_mvcc::Reader;
+use rusd_mvcc::corrupt::{self, AtStart, Finding, KvHash, PeerHash};
+use rusd_obs::log::known;
+use rusd_pb::etcdserverpb as rpc;
+use rusd_rafthttp::{HashError, get_hash_kv};
+use rusd_transport::tls::Connector;
 use std::sync::Arc;
 use std::time::Duration;
 

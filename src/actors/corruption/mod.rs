@@ -2,7 +2,6 @@
 //! `--experimental-corrupt-check-time` and `--experimental-compact-hash-check-enabled` ask for, and
 //! has the CORRUPT alarm raised where they differ (etcd v3.5.17 `server.go` monitorKVHash,
 //! monitorCompactHash). The waiting is done by a task; the actor is told when it has ended.
-//! Uses: base, mvcc, obs, pb, transport
 
 mod check;
 #[cfg(test)]
@@ -11,8 +10,8 @@ mod tests;
 pub use check::{AskHash, Checker, over_the_peer_port};
 
 use crate::actors::rt::{Handles, Life, Restartable};
-use crate::base::failpoint;
 use actix::Message;
+use rusd_base::failpoint;
 use std::time::Duration;
 use tokio::runtime::Handle;
 

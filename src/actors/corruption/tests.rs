@@ -3,17 +3,17 @@
 use super::*;
 use crate::actors::inbox::{Ask, Inbox, Outlet};
 use crate::actors::published::Published;
-use crate::apply::{Machine, Options};
-use crate::base::error::Error;
-use crate::base::ids::{ClusterId, MemberId};
-use crate::cluster::members::Members;
-use crate::mvcc::backend::MemBackend;
-use crate::mvcc::corrupt::PeerHash;
-use crate::mvcc::{CompactProgress, Reader};
-use crate::pb::etcdserverpb as rpc;
-use crate::pb::raftpb::{ConfChange, ConfChangeType};
-use crate::transport::rafthttp::HashError;
 use prost::Message as _;
+use rusd_base::error::Error;
+use rusd_base::ids::{ClusterId, MemberId};
+use rusd_cluster::members::Members;
+use rusd_mvcc::backend::MemBackend;
+use rusd_mvcc::corrupt::PeerHash;
+use rusd_mvcc::{CompactProgress, Reader};
+use rusd_pb::etcdserverpb as rpc;
+use rusd_pb::raftpb::{ConfChange, ConfChangeType};
+use rusd_rafthttp::HashError;
+use rusd_state::apply::{Machine, Options};
 use std::collections::HashMap;
 use std::sync::Arc;
 

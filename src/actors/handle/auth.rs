@@ -1,6 +1,6 @@
 //! Who makes a call: what it says of that, and what follows.
 
-use crate::auth::Caller;
+use rusd_state::auth::Caller;
 use std::sync::Arc;
 
 /// What a call says about who makes it.

@@ -1,5 +1,4 @@
 //! What the edges hold: cheap clones that hide the actors' addresses.
-//! Uses: auth, base, mvcc, obs, v2
 
 pub mod auth;
 pub mod tree;

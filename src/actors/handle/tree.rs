@@ -1,7 +1,7 @@
 //! What the v2 tree answers to the edge of the v2 API.
 
-use crate::base::error::Error;
-use crate::v2::{self, Event};
+use rusd_base::error::Error;
+use rusd_cluster::v2::{self, Event};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 

@@ -1,10 +1,10 @@
 //! A watch stream between the edge and the hub: what is asked, what is told, how much may wait.
 
-use crate::base::backpressure::{StreamBuffer, WatchPool};
-use crate::base::limits::{WATCH_JOIN_BYTES_MAX, WATCH_STREAM_RESPONSES_MAX};
-use crate::mvcc::watch::{Delivery, Spec, StreamId, WatchRefusal};
-use crate::obs::metrics::metrics;
 use actix::Message;
+use rusd_base::backpressure::{StreamBuffer, WatchPool};
+use rusd_base::limits::{WATCH_JOIN_BYTES_MAX, WATCH_STREAM_RESPONSES_MAX};
+use rusd_mvcc::watch::{Delivery, Spec, StreamId, WatchRefusal};
+use rusd_obs::metrics::metrics;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 

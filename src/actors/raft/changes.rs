@@ -3,9 +3,9 @@
 
 use super::{RaftActor, Written};
 use crate::actors::messages::Waiter;
-use crate::cluster::members::PeerChange;
-use crate::replica::AppliedChange;
 use actix::Addr;
+use rusd_cluster::members::PeerChange;
+use rusd_state::replica::AppliedChange;
 
 impl RaftActor {
     /// Has raft take changes when it is on disk that they are committed.

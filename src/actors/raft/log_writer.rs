@@ -9,12 +9,12 @@
 use super::{RaftActor, Written};
 use crate::actors::published::Published;
 use crate::actors::rt;
-use crate::base::clock::Clock;
-use crate::base::limits::LOG_UNSAVED_BYTES_MAX;
-use crate::pb::raftpb::{Entry, HardState};
-use crate::storage::wal::{Spare, Wal, WalError};
 use actix::Addr;
 use parking_lot::{Condvar, Mutex};
+use rusd_base::clock::Clock;
+use rusd_base::limits::LOG_UNSAVED_BYTES_MAX;
+use rusd_pb::raftpb::{Entry, HardState};
+use rusd_storage::wal::{Spare, Wal, WalError};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;

@@ -10,14 +10,14 @@
 //! checkpointer has made a machine of its database. Why so: docs/decisions/install-by-swap.md.
 
 use super::{Parts, RaftActor, Written};
-use crate::base::failpoint;
-use crate::base::ids::MemberId;
-use crate::base::release;
-use crate::cluster::members::Member;
-use crate::obs::log::known;
-use crate::pb::raftpb::ConfState;
-use crate::storage::wal::Released;
 use actix::Addr;
+use rusd_base::failpoint;
+use rusd_base::ids::MemberId;
+use rusd_base::release;
+use rusd_cluster::members::Member;
+use rusd_obs::log::known;
+use rusd_pb::raftpb::ConfState;
+use rusd_storage::wal::Released;
 use std::time::Instant;
 
 /// Segments of the log, of 64 MB each, that stay at most in case that a member is behind, and for

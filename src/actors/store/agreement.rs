@@ -1,16 +1,16 @@
 //! StoreActor's part of comparing stores: it has tasks ask the other members, answers theirs, and
-//! acts on what `replica::agreement` finds.
+//! acts on what `replica::consistency_check` finds.
 
 use super::StoreActor;
 use crate::actors::rt;
-use crate::base::ids::MemberId;
-use crate::mvcc::backend::BackendError;
-use crate::obs::metrics::metrics;
-use crate::pb::etcdserverpb::{self as rpc, AlarmType, alarm_request::AlarmAction};
-use crate::replica::agreement::{Finding, Heard};
-use crate::storage::image::StoreImage;
-use crate::transport::rafthttp::stores::Asked;
 use actix::{AsyncContext, Context, Handler, Message};
+use rusd_base::ids::MemberId;
+use rusd_mvcc::backend::BackendError;
+use rusd_obs::metrics::metrics;
+use rusd_pb::etcdserverpb::{self as rpc, AlarmType, alarm_request::AlarmAction};
+use rusd_rafthttp::stores::Asked;
+use rusd_state::replica::consistency_check::{Finding, Heard};
+use rusd_storage::image::StoreImage;
 
 /// A member has answered, or will not.
 #[derive(Message)]

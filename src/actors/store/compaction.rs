@@ -5,11 +5,11 @@
 
 use super::StoreActor;
 use crate::actors::rt;
-use crate::base::failpoint;
-use crate::base::threads;
-use crate::mvcc::backend::BackendError;
-use crate::mvcc::{CompactProgress, CutOff, Looked};
 use actix::{AsyncContext, Context, Handler, Message};
+use rusd_base::failpoint;
+use rusd_base::threads;
+use rusd_mvcc::backend::BackendError;
+use rusd_mvcc::{CompactProgress, CutOff, Looked};
 use std::time::{Duration, Instant};
 
 /// How often a compaction looks whether etcd's database file has given up what was taken out.

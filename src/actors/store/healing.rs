@@ -10,13 +10,13 @@ use crate::actors::checkpointer::Replacement;
 use crate::actors::inbox::Ask;
 use crate::actors::messages::ToLeaseKeeper;
 use crate::actors::rt;
-use crate::base::ids::MemberId;
-use crate::base::pinned;
-use crate::cluster::members::Member;
-use crate::mvcc::backend::BackendError;
-use crate::obs::metrics::metrics;
-use crate::transport::rafthttp::stores::{Fetched, NotFetched, Stores};
 use actix::{Addr, AsyncContext, Context, Handler, Message};
+use rusd_base::ids::MemberId;
+use rusd_base::pinned_path;
+use rusd_cluster::members::Member;
+use rusd_mvcc::backend::BackendError;
+use rusd_obs::metrics::metrics;
+use rusd_rafthttp::stores::{Fetched, NotFetched, Stores};
 use std::time::{Duration, Instant};
 
 /// Pauses between attempts: doubled from the first to the last.
@@ -113,7 +113,7 @@ impl StoreActor {
     }
 
     pub(super) fn gave_up(&mut self, reason: String) {
-        let reason = pinned::resolve(&reason).into_owned();
+        let reason = pinned_path::resolve(&reason).into_owned();
         if self.others().is_empty() {
             rt::fatal(&reason);
         }

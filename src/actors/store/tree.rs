@@ -4,8 +4,8 @@
 use super::StoreActor;
 use crate::actors::handle::tree::{Events, WATCHER_EVENTS_MAX};
 use crate::actors::messages::AskTree;
-use crate::obs::metrics::metrics;
-use crate::v2::{self, Event, Stats, Watch, Watchers};
+use rusd_cluster::v2::{self, Event, Stats, Watch, Watchers};
+use rusd_obs::metrics::metrics;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 

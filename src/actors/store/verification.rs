@@ -6,13 +6,13 @@
 
 use super::StoreActor;
 use crate::actors::rt;
-use crate::base::ids::MemberId;
-use crate::base::threads;
-use crate::cluster::members::Member;
-use crate::mvcc::Reader;
-use crate::transport::rafthttp::HashError;
-use crate::transport::rafthttp::stores::Stores;
 use actix::{AsyncContext, Context, Handler, Message};
+use rusd_base::ids::MemberId;
+use rusd_base::threads;
+use rusd_cluster::members::Member;
+use rusd_mvcc::Reader;
+use rusd_rafthttp::HashError;
+use rusd_rafthttp::stores::Stores;
 use std::time::{Duration, Instant};
 
 /// Pauses between attempts, doubled from the first to the last. Each reads two stores.

@@ -5,7 +5,6 @@
 //!
 //! The table of watchers outlives a panic of the hub: the next life recovers it, and every stream
 //! goes on from what it was given.
-//! Uses: base, mvcc, obs
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -14,17 +13,17 @@ use crate::actors::feed::{AtOnce, Batch, Events, Fed, Feed};
 use crate::actors::handle::watch::{Ask, EVERY_WATCHER, Notice, Outlet, Request, Tell, Watching};
 use crate::actors::messages::ToStore;
 use crate::actors::rt::{self, Handles, Life, Restartable, Supervised};
-use crate::base::backpressure::WatchPool;
-use crate::base::clock::{Clock as _, SystemClock};
-use crate::base::failpoint;
-use crate::base::pacer::BulkPacer;
-use crate::base::threads;
-use crate::mvcc::Reader;
-use crate::mvcc::backend::BackendError;
-use crate::mvcc::watch::{Outcome, Pass, StreamId, Watchers, Written};
-use crate::obs::metrics::metrics;
 use actix::{Addr, Message, Recipient};
 use parking_lot::Mutex;
+use rusd_base::backpressure::WatchPool;
+use rusd_base::clock::{Clock as _, SystemClock};
+use rusd_base::failpoint;
+use rusd_base::pacer::BulkPacer;
+use rusd_base::threads;
+use rusd_mvcc::Reader;
+use rusd_mvcc::backend::BackendError;
+use rusd_mvcc::watch::{Outcome, Pass, StreamId, Watchers, Written};
+use rusd_obs::metrics::metrics;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

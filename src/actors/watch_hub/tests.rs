@@ -6,24 +6,22 @@ use crate::actors::checkpointer::{CheckpointerHandle, Trigger};
 use crate::actors::messages::{ToStore, Waiter};
 use crate::actors::store::{Pace, SnapshotParts, StoreActor};
 use crate::actors::testing::{no_stores, published};
-use crate::apply::{Machine, Options, Reply};
-use crate::base::clock::SystemClock;
-use crate::base::limits::{
-    WATCH_FEED_BYTES_MAX, WATCH_STREAM_BYTES_MAX, WATCH_STREAM_RESPONSES_MAX,
-};
-use crate::cluster::state::Cluster;
-use crate::mvcc::backend::{BackendError, MemBackend};
-use crate::mvcc::watch::{Spec, WatchRefusal};
-use crate::pb::etcdserverpb as rpc;
-use crate::pb::raftpb::{Entry, Snapshot, SnapshotMetadata};
-use crate::raft::driver::Standing;
-use crate::raft::node::{Apply, StoreWork};
-use crate::replica::Agreed;
-use crate::storage::aside::Outvoted;
 use actix::Actor as _;
 use actix_rt::Arbiter;
 use bytes::Bytes;
 use prost::Message as _;
+use rusd_base::clock::SystemClock;
+use rusd_base::limits::{WATCH_FEED_BYTES_MAX, WATCH_STREAM_BYTES_MAX, WATCH_STREAM_RESPONSES_MAX};
+use rusd_cluster::state::Cluster;
+use rusd_mvcc::backend::{BackendError, MemBackend};
+use rusd_mvcc::watch::{Spec, WatchRefusal};
+use rusd_pb::etcdserverpb as rpc;
+use rusd_pb::raftpb::{Entry, Snapshot, SnapshotMetadata};
+use rusd_raft::driver::Standing;
+use rusd_raft::node::{Apply, StoreWork};
+use rusd_state::apply::{Machine, Options, Reply};
+use rusd_state::replica::Agreed;
+use rusd_storage::quarantine::Outvoted;
 use tokio::sync::oneshot;
 
 /// A store and a hub.
@@ -76,7 +74,7 @@ impl World {
             let parts = SnapshotParts {
                 stores: no_stores(),
                 has_periodic_checks: false,
-                unverified: crate::storage::markers::UnverifiedMarker::of("".as_ref()),
+                unverified: rusd_storage::markers::UnverifiedMarker::of("".as_ref()),
                 outvoted: Outvoted::of(Default::default()),
                 trigger,
                 view,
@@ -388,7 +386,7 @@ async fn a_hub_that_is_held_up_holds_little_and_its_watchers_lose_nothing() {
     let value = Bytes::from(vec![b'v'; WATCH_FEED_BYTES_MAX / 30]);
     for revision in 2..2 + WRITES {
         let (key, kv) = (Bytes::from_static(b"k"), value.clone());
-        let event = crate::apply::Event { key, delete: false, kv, mod_revision: revision };
+        let event = rusd_state::apply::Event { key, delete: false, kv, mod_revision: revision };
         feed.tell(vec![(revision, vec![event])]);
         world.put(b"k", value.clone()).await;
     }

@@ -5,7 +5,6 @@
 //! the names of the proto files and leave zeros out; requests may use either name, and what is
 //! unknown in them is passed over. Since 3.6 it is protobuf-go's `protojson`, which writes the same
 //! and is stricter with what it reads.
-//! Uses: base
 
 mod read;
 mod scan;

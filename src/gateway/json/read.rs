@@ -1,12 +1,12 @@
 //! JSON to protobuf.
 
 use super::scan::{Part, Scanner, Tape};
-use crate::base::gojson;
 use crate::gateway::schema::{Enum, Field, Kind, Message};
 use base64::Engine as _;
 use base64::alphabet;
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 use prost::encoding::{WireType, encode_key, encode_varint};
+use rusd_base::gojson;
 use std::borrow::Cow;
 
 /// Messages within messages that the API reads at all.

@@ -1,9 +1,9 @@
 use super::{Scanned, Scanner, read, read_strictly, write, write_plain};
 use crate::gateway::schema::{Message, route};
-use crate::pb::etcdserverpb as rpc;
 use proptest::prelude::*;
 use prost::Message as _;
 use rpc::compare::{CompareResult, CompareTarget, TargetUnion};
+use rusd_pb::etcdserverpb as rpc;
 
 fn wire(schema: &Message, text: &str) -> Result<Vec<u8>, String> {
     let scanner = Scanner::whole(text.as_bytes())?;

@@ -145,15 +145,16 @@ impl OpenObject {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::fuzz::{Dice, mutate, rounds};
-    use crate::base::gojson::push_string;
     use crate::gateway::schema::route;
-    use crate::pb::{etcdserverpb as rpc, mvccpb::KeyValue};
     use bytes::Bytes;
     use prost::Message as _;
     use rpc::response_op::Response;
+    use rusd_base::gojson::push_string;
+    use rusd_pb::{etcdserverpb as rpc, mvccpb::KeyValue};
+    use rusd_testkit::TestRng;
+    use rusd_testkit::fuzz::{mutate, rounds};
 
-    fn rows(dice: &mut Dice) -> Vec<Bytes> {
+    fn rows(dice: &mut TestRng) -> Vec<Bytes> {
         let (count, bytes_max) = [(0, 1), (3, 50_000), (60, 900)][dice.below(3) as usize];
         let mut row = |lease| {
             let value = (0..dice.below(bytes_max)).map(|n| n as u8).collect::<Vec<_>>().into();
@@ -162,7 +163,7 @@ mod tests {
         (0..count).map(&mut row).collect()
     }
 
-    fn txn(dice: &mut Dice, depth: u64) -> rpc::TxnResponse {
+    fn txn(dice: &mut TestRng, depth: u64) -> rpc::TxnResponse {
         let header = Some(rpc::ResponseHeader { revision: 7, ..Default::default() });
         let mut responses = Vec::new();
         for count in 0..dice.below(4) as i64 {
@@ -189,7 +190,7 @@ mod tests {
         rpc::TxnResponse { header, succeeded: dice.below(2) == 0, responses }
     }
 
-    fn transcode(wire: &[u8], dice: &mut Dice) -> Result<String, Malformed> {
+    fn transcode(wire: &[u8], dice: &mut TestRng) -> Result<String, Malformed> {
         let (schema, mut out) = (route("/v3/kv/txn").unwrap().output, String::new());
         let mut transcoder = Transcoder::begin(schema, wire.len(), push_string, &mut out);
         let scale = 1 + dice.below(16);

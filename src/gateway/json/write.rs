@@ -1,10 +1,10 @@
 //! Protobuf to JSON.
 
-use crate::base::gojson;
 use crate::gateway::schema::{Enum, Field, Kind, Message};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use prost::encoding::{WireType, decode_key, decode_varint};
+use rusd_base::gojson;
 use std::fmt::Write as _;
 
 /// The wire holds something else than its message's fields.

@@ -12,7 +12,6 @@
 //! `policy.rs` decides all of that, without a clock or a thread; `driver.rs` carries it out.
 //! Raft, apply and leases never call it. Watch streams have a pool that never blocks or resets
 //! (`base/backpressure.rs`). docs/scale.md has the limits and the metrics.
-//! Uses: base, mvcc, obs, transport
 
 mod driver;
 mod permit;
@@ -25,9 +24,6 @@ mod throttle;
 
 pub use permit::Permit;
 
-use crate::base::{backpressure::WatchPool, clock::Clock, pacer::BulkPacer, threads};
-use crate::mvcc::ReadCost;
-use crate::transport::app::PeerInfo;
 use AdmissionError::Busy;
 use bytes::Bytes;
 use driver::{State, Ticket};
@@ -35,6 +31,9 @@ use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 use policy::{Claim, Policy, Pool};
 use report::Reporter;
+use rusd_base::{backpressure::WatchPool, clock::Clock, pacer::BulkPacer, threads};
+use rusd_mvcc::ReadCost;
+use rusd_transport::app::PeerInfo;
 use std::hash::BuildHasher as _;
 use std::sync::Arc;
 use std::time::Duration;

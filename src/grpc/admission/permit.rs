@@ -2,11 +2,11 @@
 
 use super::driver::{Listener, Ticket};
 use super::{Admission, CHUNK_BYTES, Flow, Result};
-use crate::mvcc::backend::{PinMeter, PinUsage};
-use crate::transport::progress::ProgressBody;
-use crate::transport::reset::ResetSignal;
 use http::Response;
 use parking_lot::Mutex;
+use rusd_mvcc::backend::{PinMeter, PinUsage};
+use rusd_transport::progress::ProgressBody;
+use rusd_transport::reset::ResetSignal;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::oneshot;

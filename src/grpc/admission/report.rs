@@ -2,9 +2,9 @@
 
 use super::policy::{Pool, ResetReason, Usage};
 use super::{AdmissionError, Flow};
-use crate::base::backpressure::WatchPool;
-use crate::obs::metrics::metrics;
 use parking_lot::Mutex;
+use rusd_base::backpressure::WatchPool;
+use rusd_obs::metrics::metrics;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

@@ -1,14 +1,15 @@
 //! Seeded property tests of the policy. Real clients are in `tests/it/process/admission.rs`.
 
 use super::{policy::*, queue::FlowKey, throttle::WriteThrottle, *};
-use crate::base::fuzz::{Dice, rounds};
-use crate::base::limits::CHECKPOINT_LAG_BYTES;
+use rusd_base::limits::CHECKPOINT_LAG_BYTES;
+use rusd_testkit::TestRng;
+use rusd_testkit::fuzz::rounds;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
 const MIB: u64 = 1 << 20;
 
-fn random_claim(policy: &Policy, dice: &mut Dice) -> Option<Claim> {
+fn random_claim(policy: &Policy, dice: &mut TestRng) -> Option<Claim> {
     let scale = dice.below(28);
     let bytes = dice.below(1 << scale);
     match dice.below(6) {

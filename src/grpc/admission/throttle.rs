@@ -3,7 +3,7 @@
 
 use super::policy::WRITE_WAIT_MAX;
 use super::queue::FlowKey;
-use crate::base::limits::CHECKPOINT_LAG_BYTES;
+use rusd_base::limits::CHECKPOINT_LAG_BYTES;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

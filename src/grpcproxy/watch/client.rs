@@ -2,8 +2,8 @@
 
 use super::event::Taste;
 use super::outlet::Outlet;
-use crate::mvcc::watch::WatchRefusal;
 use bytes::Bytes;
+use rusd_mvcc::watch::WatchRefusal;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! Events of a joined watch, and which of them one of its watchers gets.
 
-use crate::pb::mvccpb;
 use bytes::Bytes;
 use prost::{DecodeError, Message as _};
+use rusd_pb::mvccpb;
 
 /// One event, encoded.
 pub(super) struct Event {

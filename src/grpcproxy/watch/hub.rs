@@ -3,13 +3,13 @@
 use super::client::{Client, ClientId};
 use super::links::Effect;
 use super::table::Table;
-use crate::grpcproxy::members::Members;
 use crate::grpcproxy::metadata::{Caller, HAS_LEADER};
 use crate::grpcproxy::namespace::Namespace;
-use crate::pb::etcdserverpb as rpc;
 use futures_util::{StreamExt as _, stream};
 use rpc::watch_client::WatchClient;
 use rpc::watch_request::RequestUnion;
+use rusd_client::members::Members;
+use rusd_pb::etcdserverpb as rpc;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! The streams to the members, one for each token, on which joints are asked for.
 
 use super::client::{Span, WatcherKey};
-use crate::pb::etcdserverpb as rpc;
 use rpc::watch_request::RequestUnion;
+use rusd_pb::etcdserverpb as rpc;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 

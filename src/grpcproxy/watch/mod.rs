@@ -1,6 +1,5 @@
 //! Joined watches: however many clients watch a range, the members have one watch of it (etcd
 //! v3.5.17 `server/proxy/grpcproxy/watch.go`).
-//! Uses: base, grpc (texts), mvcc (refusals), obs (metrics), pb
 
 mod client;
 mod event;
@@ -10,11 +9,8 @@ mod outlet;
 mod table;
 
 use super::latest::Latest;
-use super::members::Members;
 use super::metadata::Caller;
 use super::namespace::Namespace;
-use crate::base::limits::WATCH_REQUESTS_MAX;
-use crate::pb::etcdserverpb as rpc;
 use bytes::Bytes;
 use client::{Client, ClientId};
 use futures_util::future::BoxFuture;
@@ -24,6 +20,9 @@ use hub::Tell;
 use outlet::Inlet;
 use rpc::kv_client::KvClient;
 use rpc::watch_request::RequestUnion;
+use rusd_base::limits::WATCH_REQUESTS_MAX;
+use rusd_client::members::Members;
+use rusd_pb::etcdserverpb as rpc;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

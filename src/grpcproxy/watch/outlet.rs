@@ -1,9 +1,9 @@
 //! The responses that wait for one client. They are bounded: while there are too many its watchers
 //! lag, and go on from where they were once the client has read most of them.
 
-use crate::base::backpressure::{StreamBuffer, WatchPool};
-use crate::base::limits::WATCH_STREAM_RESPONSES_MAX;
-use crate::pb::etcdserverpb::WatchResponse;
+use rusd_base::backpressure::{StreamBuffer, WatchPool};
+use rusd_base::limits::WATCH_STREAM_RESPONSES_MAX;
+use rusd_pb::etcdserverpb::WatchResponse;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tonic::Status;

@@ -9,10 +9,10 @@ use super::client::{Client, ClientId, Span, Watcher, WatcherKey};
 use super::event::{Event, Taste};
 use super::links::{Effect, Joint, Links};
 use crate::grpc::status::watch_refusal;
-use crate::mvcc::watch::WatchRefusal;
-use crate::obs::metrics::metrics;
-use crate::pb::etcdserverpb as rpc;
 use rpc::watch_create_request::FilterType;
+use rusd_mvcc::watch::WatchRefusal;
+use rusd_obs::metrics::metrics;
+use rusd_pb::etcdserverpb as rpc;
 use std::collections::HashMap;
 use tonic::Status;
 

@@ -1,10 +1,10 @@
 //! What a start that is refused for damage tells its operator to do.
 
-use crate::base::ids::MemberId;
-use crate::cli::config::Config;
-use crate::storage::datadir::DataDir;
-use crate::storage::import;
-use crate::storage::wal::promise::{self, Broken};
+use rusd_base::ids::MemberId;
+use rusd_config::settings::Config;
+use rusd_storage::datadir::DataDir;
+use rusd_storage::import;
+use rusd_storage::wal::sync_watermark::{self, Broken};
 use std::path::Path;
 
 /// For a log in `wal_dir` that has lost what was synced of it.
@@ -49,7 +49,7 @@ fn keep_the_most(config: &Config, dir: &DataDir, wal_dir: &Path, broken: &Broken
         // The engine may be ahead of the log, and is made again.
         return format!(
             "{lost}; the log is whole up to entry {whole}. To go on from there: rm -r {} {}",
-            promise::path(wal_dir).display(),
+            sync_watermark::path(wal_dir).display(),
             dir.engine().display()
         );
     }

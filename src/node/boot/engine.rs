@@ -1,19 +1,19 @@
 //! The engine and the machine on it: opened, filled from etcd's database file where that is to
 //! count.
 
-use crate::apply::{Machine, Options};
-use crate::base::budget::Parts;
-use crate::cli::config::Config;
-use crate::mvcc::backend::Backend as _;
-use crate::obs::log::known;
-use crate::obs::metrics::metrics;
-use crate::raft::log::LogSummary;
-use crate::storage::bbolt::Pins;
-use crate::storage::checkpoint::{self, Checkpoint, CheckpointError, Way};
-use crate::storage::datadir::DataDir;
-use crate::storage::engine::{Engine, LastLevel, OpenKind, Opened};
-use crate::storage::import::{self, Trust};
-use crate::storage::wal::Metadata;
+use rusd_base::memory_limit::Parts;
+use rusd_bbolt::Pins;
+use rusd_config::settings::Config;
+use rusd_mvcc::backend::Backend as _;
+use rusd_obs::log::known;
+use rusd_obs::metrics::metrics;
+use rusd_raft::log::LogSummary;
+use rusd_state::apply::{Machine, Options};
+use rusd_storage::checkpoint::{self, Checkpoint, CheckpointError, Way};
+use rusd_storage::datadir::DataDir;
+use rusd_storage::engine::{Engine, LastLevel, OpenKind, Opened};
+use rusd_storage::import::{self, Trust};
+use rusd_storage::wal::Metadata;
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;

@@ -3,16 +3,16 @@
 use super::engine::{open_at, options};
 use crate::actors::checkpointer::{Fresh, Install, Replacement};
 use crate::actors::published::Published;
-use crate::apply::{Machine, Options};
-use crate::base::failpoint;
-use crate::cli::config::Config;
-use crate::replica::CatchUp;
-use crate::storage::aside;
-use crate::storage::checkpoint::Checkpoint;
-use crate::storage::datadir::DataDir;
-use crate::storage::import::{self, Trust};
-use crate::storage::markers::Outvoted;
-use crate::storage::wal::{Metadata, WalError, WalReader};
+use rusd_base::failpoint;
+use rusd_config::settings::Config;
+use rusd_state::apply::{Machine, Options};
+use rusd_state::replica::CatchUp;
+use rusd_storage::checkpoint::Checkpoint;
+use rusd_storage::datadir::DataDir;
+use rusd_storage::import::{self, Trust};
+use rusd_storage::markers::Outvoted;
+use rusd_storage::quarantine;
+use rusd_storage::wal::{Metadata, WalError, WalReader};
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
@@ -63,7 +63,7 @@ impl Installer {
     fn set_aside(&mut self) {
         if let Some(reason) = self.shared.given_up().filter(|_| !self.is_aside) {
             self.is_aside = true;
-            match aside::keep(&self.dir, &reason) {
+            match quarantine::keep(&self.dir, &reason) {
                 Ok(path) => tracing::warn!(path = %path.display(), "set the old store aside"),
                 Err(error) => tracing::warn!(%error, "failed to set the old store aside"),
             }

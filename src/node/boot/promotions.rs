@@ -2,10 +2,10 @@
 //! before 3.5.26 leaves them. A start mends the rows (`replica::Recovery::mend`); this says so, in
 //! the words of an etcd 3.6 that mends them itself (etcd v3.6.17 `membership/cluster.go`).
 
-use crate::apply::Machine;
-use crate::cluster::members::{Member, Members, PeerChange};
-use crate::obs::log::known;
-use crate::replica::{Done, EntryContent};
+use rusd_cluster::members::{Member, Members, PeerChange};
+use rusd_obs::log::known;
+use rusd_state::apply::Machine;
+use rusd_state::replica::{Done, EntryContent};
 use std::collections::BTreeMap;
 
 /// The rows as they were found.

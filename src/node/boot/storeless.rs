@@ -3,16 +3,16 @@
 
 use super::engine::{open_at, options};
 use super::preflight::Preflight;
-use crate::apply::Machine;
-use crate::cli::config::Config;
-use crate::mvcc::backend::BackendError;
-use crate::replica::{Agreed, Recovery};
-use crate::storage::bbolt::Db;
-use crate::storage::datadir::DataDir;
-use crate::storage::engine::Engine;
-use crate::storage::import;
-use crate::storage::markers::Outvoted;
-use crate::storage::wal::{Metadata, Wal};
+use rusd_bbolt::Db;
+use rusd_config::settings::Config;
+use rusd_mvcc::backend::BackendError;
+use rusd_state::apply::Machine;
+use rusd_state::replica::{Agreed, Recovery};
+use rusd_storage::datadir::DataDir;
+use rusd_storage::engine::Engine;
+use rusd_storage::import;
+use rusd_storage::markers::Outvoted;
+use rusd_storage::wal::{Metadata, Wal};
 use std::fs::File;
 use std::io::ErrorKind;
 use std::sync::Arc;

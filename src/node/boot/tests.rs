@@ -1,13 +1,13 @@
 //! Tests of starts.
 
 use super::*;
-use crate::base::url::Url;
-use crate::cli::tests::serve as config_of;
-use crate::mvcc::backend::{Backend as _, Batch, Bucket, RowReader as _};
-use crate::pb::mvccpb::KeyValue;
-use crate::storage::bbolt::testing::{consistent_index, file};
 use bytes::Bytes;
 use prost::Message as _;
+use rusd_base::url::Url;
+use rusd_bbolt::testing::{consistent_index, file};
+use rusd_config::testing::serve as config_of;
+use rusd_mvcc::backend::{Backend as _, Batch, Bucket, RowReader as _};
+use rusd_pb::mvccpb::KeyValue;
 
 /// No member is there.
 struct Nobody;
@@ -203,7 +203,7 @@ fn restore(config: &Config) {
     wal.save(Some(&HardState { commit: 1, ..state }), &entries, true).unwrap();
     let mut cluster = Cluster::default();
     cluster.change(&add_change(&member)).unwrap();
-    let conf_state = crate::pb::raftpb::ConfState { voters: vec![7], ..Default::default() };
+    let conf_state = rusd_pb::raftpb::ConfState { voters: vec![7], ..Default::default() };
     let tree = cluster.tree().image().json().into();
     let snap = Snap { index: 1, term: 1, conf_state: conf_state.clone(), tree };
     snap::save(&config.data_dir.join("member/snap"), &snap).unwrap();

@@ -1,13 +1,13 @@
 //! Whether a member would leave out a minor version on its way up. Its log may not know how far the
 //! cluster is: the entry that raised its version may be in there uncommitted, or not at all.
 
-use crate::apply::{Payload, payload};
-use crate::base::ids::MemberId;
-use crate::base::url::Url;
-use crate::cluster::members::{Members, Subject, subject};
-use crate::cluster::version::{self, Version};
 use crate::node::join::{Ask, VERSION_TIMEOUT};
-use crate::pb::raftpb::Entry;
+use rusd_base::ids::MemberId;
+use rusd_base::url::Url;
+use rusd_cluster::members::{Members, Subject, subject};
+use rusd_cluster::version::{self, Version};
+use rusd_pb::raftpb::Entry;
+use rusd_state::apply::{Payload, payload};
 
 /// Refuses a start that leaves one out. `tail` has the entries behind the commit index.
 pub(super) fn refuse_skip(

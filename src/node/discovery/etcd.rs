@@ -1,9 +1,9 @@
 //! The etcd at which the members of a new cluster meet, over the network.
 
 use super::registry::Registry;
-use crate::cli::config::DiscoveryConfig;
-use crate::grpcproxy::{Client, Dialer, Members, Stored};
-use crate::transport::tls::{Connector, TlsInfo};
+use rusd_client::{Client, Dialer, Members, Stored};
+use rusd_config::settings::DiscoveryConfig;
+use rusd_transport::tls::{Connector, TlsInfo};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,21 +2,20 @@
 //! `srv` asks DNS (`--discovery-srv`), `token` meets the others at a discovery service
 //! (`--discovery`), `registry` at an etcd (`--discovery-endpoints`). All are rules over a trait;
 //! what they ask with is here and in `etcd`.
-//! Uses: base, cli, cluster, grpcproxy (a client of etcd), transport
 
 mod etcd;
 mod registry;
 mod srv;
 mod token;
 
-use crate::base::ids::MemberId;
-use crate::base::url;
-use crate::cli::config::{ClusterState, Config, parse_cluster};
-use crate::cluster::identity;
-use crate::transport::addresses;
-use crate::transport::dns::{Dns, Target};
-use crate::transport::web::{Answer, Question, Web};
 use etcd::Etcd;
+use rusd_base::ids::MemberId;
+use rusd_base::url;
+use rusd_cluster::identity;
+use rusd_config::settings::{ClusterState, Config, parse_cluster};
+use rusd_transport::addresses;
+use rusd_transport::dns::{Dns, Target};
+use rusd_transport::web::{Answer, Question, Web};
 use std::borrow::Cow;
 use std::fmt::Display;
 use std::net::SocketAddr;

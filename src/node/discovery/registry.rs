@@ -4,9 +4,9 @@
 //! `server/etcdserver/api/v3discovery/discovery.go`).
 
 use super::token::{DOUBLINGS_MAX, Error};
-use crate::base::ids::MemberId;
-use crate::cli::config::parse_cluster;
-use crate::grpcproxy::Stored;
+use rusd_base::ids::MemberId;
+use rusd_client::Stored;
+use rusd_config::settings::parse_cluster;
 use std::time::Duration;
 
 const DIR: &str = "/_etcd/registry";

@@ -1,9 +1,9 @@
 //! The members by DNS SRV records (etcd v3.5.17 `client/pkg/srv/srv.go` GetCluster and
 //! `server/embed/config.go` GetDNSClusterNames).
 
-use crate::base::url::{self, Url};
-use crate::cli::config::{Config, parse_cluster};
-use crate::transport::dns::Target;
+use rusd_base::url::{self, Url};
+use rusd_config::settings::{Config, parse_cluster};
+use rusd_transport::dns::Target;
 use std::net::SocketAddr;
 
 /// Services whose records are looked for, each with the scheme of its members' URLs.

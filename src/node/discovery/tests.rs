@@ -3,13 +3,13 @@
 use super::registry::{self, Registry};
 use super::srv::{self, Names};
 use super::token::{self, Error, Service, Token};
-use crate::base::ids::MemberId;
-use crate::cli::tests::serve as config_of;
-use crate::grpcproxy::Stored;
-use crate::transport::dns::Target;
-use crate::transport::web::{Answer, Question};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use rusd_base::ids::MemberId;
+use rusd_client::Stored;
+use rusd_config::testing::serve as config_of;
+use rusd_transport::dns::Target;
+use rusd_transport::web::{Answer, Question};
 use std::net::SocketAddr;
 use std::time::Duration;
 

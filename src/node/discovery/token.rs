@@ -3,10 +3,10 @@
 //! and URLs under its id, and waits until there are enough (etcd v3.5.17
 //! `server/etcdserver/api/v2discovery/discovery.go`).
 
-use crate::base::ids::MemberId;
-use crate::cli::config::parse_cluster;
-use crate::transport::web::{Answer, Question};
 use http::{Method, StatusCode, Uri};
+use rusd_base::ids::MemberId;
+use rusd_config::settings::parse_cluster;
+use rusd_transport::web::{Answer, Question};
 use serde::Deserialize;
 use std::time::Duration;
 

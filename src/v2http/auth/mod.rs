@@ -1,6 +1,5 @@
 //! `/v2/auth`: users, roles, and whether they count (etcd v3.5.17 `v2http/client_auth.go`,
 //! `v2auth/auth.go`).
-//! Uses: actors, base, pb, transport, v2
 
 mod roles;
 mod rules;
@@ -11,11 +10,11 @@ pub(super) use users::Users;
 use super::answer::{Failure, json, json_text};
 use super::members::insufficient;
 use super::{Api, Call, missing};
-use crate::transport::answer::allow;
 use axum::body::Body;
 use axum::http::{Method, Request, Response, StatusCode};
 use axum::response::IntoResponse as _;
 use rules::{GUEST, ROOT, Role, User, is_nothing};
+use rusd_transport::response::allow;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use users::is_coded;
@@ -184,7 +183,7 @@ impl Users<'_> {
         }
         user.password = self.hash(&user.password).await?;
         match self.write(&format!("users/{name}"), &user, false).await {
-            Err(refusal) if is_coded(&refusal, crate::v2::Code::NodeExist) => {
+            Err(refusal) if is_coded(&refusal, rusd_cluster::v2::Code::NodeExist) => {
                 Err(said(StatusCode::CONFLICT, format!("User {name} already exists.")))
             }
             written => written.map(|_| user).map_err(Failure::from),
@@ -211,7 +210,7 @@ impl Users<'_> {
             return Err(said(StatusCode::FORBIDDEN, text.to_owned()));
         }
         match self.delete(&format!("users/{name}")).await {
-            Err(refusal) if is_coded(&refusal, crate::v2::Code::KeyNotFound) => {
+            Err(refusal) if is_coded(&refusal, rusd_cluster::v2::Code::KeyNotFound) => {
                 Err(said(StatusCode::NOT_FOUND, format!("User {name} does not exist")))
             }
             deleted => deleted.map(drop).map_err(Failure::from),

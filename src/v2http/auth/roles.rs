@@ -3,10 +3,10 @@
 use super::rules::{ROOT, Role};
 use super::users::{Users, is_coded};
 use super::{done, said, value};
-use crate::v2::Code;
 use crate::v2http::answer::{Failure, json};
 use axum::body::Body;
 use axum::http::{Method, Request, Response, StatusCode};
+use rusd_cluster::v2::Code;
 use serde::Serialize;
 
 impl Users<'_> {

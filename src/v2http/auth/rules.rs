@@ -166,7 +166,7 @@ fn revoked(before: &List, less: &List) -> List {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::gojson;
+    use rusd_base::gojson;
 
     fn role(json: &str) -> Role {
         serde_json::from_str(json).unwrap()

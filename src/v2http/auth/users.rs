@@ -4,15 +4,15 @@
 use super::rules::{GUEST, ROOT, Role, User};
 use super::said;
 use crate::actors::handle::tree::{Refusal, Told};
-use crate::base::gojson;
-use crate::pb::etcdserverpb::Request;
-use crate::v2::{Code, Event, path};
 use crate::v2http::answer::Failure;
 use crate::v2http::{Api, Call};
 use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use rusd_base::gojson;
+use rusd_cluster::v2::{Code, Event, path};
+use rusd_pb::etcdserverpb::Request;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;

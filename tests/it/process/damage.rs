@@ -24,14 +24,8 @@ struct State {
 
 /// Bytes that do not compress, as the store would make little of others.
 fn noise(seed: u64, count: usize) -> Vec<u8> {
-    let mut state = (seed + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    let next = |_| {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        (state >> 32) as u8
-    };
-    (0..count).map(next).collect()
+    let mut rng = rusd_testkit::TestRng::new(seed);
+    (0..count).map(|_| rng.below(256) as u8).collect()
 }
 
 /// Puts, some overwritten, some deleted; then what there is.

@@ -2,7 +2,7 @@
 //! more, and whoever leads when it is removed answers nobody who asks after that.
 
 use super::Check;
-use rusd::pb::raftpb::ConfState;
+use rusd_pb::raftpb::ConfState;
 use std::collections::BTreeMap;
 
 #[derive(Default)]

@@ -2,9 +2,9 @@
 //! one had that to read it. Users and roles are kept here a second time, in the simplest way.
 
 use super::Check;
-use rusd::pb::authpb::Permission;
-use rusd::pb::authpb::permission::Type;
-use rusd::pb::etcdserverpb as rpc;
+use rusd_pb::authpb::Permission;
+use rusd_pb::authpb::permission::Type;
+use rusd_pb::etcdserverpb as rpc;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Default)]
@@ -28,7 +28,7 @@ impl Rules {
             };
             inside && [kind as i32, Type::Readwrite as i32].contains(&held.perm_type)
         };
-        !self.enabled || roles.contains(rusd::auth::ROOT) || held.into_iter().any(covers)
+        !self.enabled || roles.contains(rusd_state::auth::ROOT) || held.into_iter().any(covers)
     }
 
     /// An entry that was applied without an error.

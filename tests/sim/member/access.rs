@@ -2,10 +2,10 @@
 
 use super::Life;
 use crate::bug::Bug;
-use rusd::apply;
-use rusd::auth::{Access, Caller, ROOT};
-use rusd::base::error::Error;
-use rusd::pb::etcdserverpb as rpc;
+use rusd_base::error::Error;
+use rusd_pb::etcdserverpb as rpc;
+use rusd_state::apply;
+use rusd_state::auth::{Access, Caller, ROOT};
 
 impl Life {
     /// Before a request is proposed: the name of who makes it goes along, with the revision of

@@ -6,11 +6,11 @@ use super::{Applied, Deed, Env, Life, News};
 use crate::bug::Bug;
 use crate::disk::{Engine, State};
 use prost::Message as _;
-use rusd::apply::{Payload, payload};
-use rusd::mvcc::backend::BackendError;
-use rusd::raft::log::Archive as _;
-use rusd::raft::node::StoreWork;
-use rusd::replica::{Agreed, CatchUp, EntryContent, Replica};
+use rusd_mvcc::backend::BackendError;
+use rusd_raft::log::Archive as _;
+use rusd_raft::node::StoreWork;
+use rusd_state::apply::{Payload, payload};
+use rusd_state::replica::{Agreed, CatchUp, EntryContent, Replica};
 use std::sync::Arc;
 
 /// Who applies a put in another way, and from which index on.

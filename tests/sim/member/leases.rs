@@ -3,9 +3,9 @@
 use super::{Deed, Env, Life};
 use crate::bug::Bug;
 use bytes::Bytes;
-use rusd::base::ids::LeaseId;
-use rusd::lease::schedule::Renewal;
-use rusd::pb::etcdserverpb as rpc;
+use rusd_base::ids::LeaseId;
+use rusd_pb::etcdserverpb as rpc;
+use rusd_state::lease::schedule::Renewal;
 use std::collections::BTreeMap;
 
 /// Expired leases that are asked to be revoked at a time.

@@ -2,11 +2,11 @@
 //! name and serves clients from then on, a removed one ends.
 
 use super::{Env, Life};
-use rusd::base::error::Error;
-use rusd::base::ids::MemberId;
-use rusd::cluster::members::{Members, PeerChange, publish_request};
-use rusd::pb::raftpb::ConfChange;
-use rusd::raft::node::Proposal;
+use rusd_base::error::Error;
+use rusd_base::ids::MemberId;
+use rusd_cluster::members::{Members, PeerChange, publish_request};
+use rusd_pb::raftpb::ConfChange;
+use rusd_raft::node::Proposal;
 use std::collections::BTreeSet;
 
 /// Ticks after which a member that has no name in the cluster publishes it again.

@@ -18,17 +18,17 @@ pub use self::store::{Applied, HASHED, News};
 pub use self::turns::TURN_LATE_MAX;
 
 use crate::bug::Bug;
-use crate::chance::{Chance, mix};
 use crate::disk::{Disk, Engine, State};
 use bytes::Bytes;
-use rusd::base::ids::MemberId;
-use rusd::lease::schedule::Schedule;
-use rusd::mvcc::Looked;
-use rusd::mvcc::watch::{Outcome, StreamId, Watchers};
-use rusd::pb::raftpb::Message;
-use rusd::raft::driver::Standing;
-use rusd::raft::node::{Proposal, RaftNode, StoreWork};
-use rusd::replica::{AppliedChange, CatchUp, Replica};
+use rusd_base::ids::MemberId;
+use rusd_mvcc::Looked;
+use rusd_mvcc::watch::{Outcome, StreamId, Watchers};
+use rusd_pb::raftpb::Message;
+use rusd_raft::driver::Standing;
+use rusd_raft::node::{Proposal, RaftNode, StoreWork};
+use rusd_state::lease::schedule::Schedule;
+use rusd_state::replica::{AppliedChange, CatchUp, Replica};
+use rusd_testkit::{TestRng, mix};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
@@ -110,7 +110,7 @@ pub struct Env<'a> {
     pub now: Instant,
     /// The same in microseconds.
     pub micros: u64,
-    pub chance: &'a mut Chance,
+    pub chance: &'a mut TestRng,
     pub bug: Option<Bug>,
     /// What a save takes, in microseconds.
     pub save_takes: u64,

@@ -3,10 +3,10 @@
 use super::{Deed, Env, Life};
 use crate::bug::Bug;
 use crate::disk::State;
-use rusd::base::ids::MemberId;
-use rusd::mvcc::backend::Bucket;
-use rusd::pb::raftpb::Message;
-use rusd::v2::Image;
+use rusd_base::ids::MemberId;
+use rusd_cluster::v2::Image;
+use rusd_mvcc::backend::Bucket;
+use rusd_pb::raftpb::Message;
 use std::sync::Arc;
 
 /// Entries after which a member takes a snapshot, in the seeds where it takes any.

@@ -5,20 +5,20 @@ use super::snapshots::CATCHUP_ENTRIES;
 use super::store::{Applied, NOON};
 use super::{ELECTION_TICKS, Life};
 use crate::bug::Bug;
-use crate::chance::{Chance, mix};
 use crate::disk::{Disk, Engine};
-use rusd::apply::{Machine, Options};
-use rusd::base::ids::MemberId;
-use rusd::cluster::members::{Member as Listed, Members};
-use rusd::cluster::state::Cluster;
-use rusd::lease::schedule::Schedule;
-use rusd::mvcc::watch::Watchers;
-use rusd::pb::raftpb::Entry;
-use rusd::raft::bootstrap::bootstrap;
-use rusd::raft::driver::{Change, Driver, Settings};
-use rusd::raft::node::{Gone, RaftNode};
-use rusd::replica::{Agreed, EntryContent, Recovery, Replica};
-use rusd::v2::Time;
+use rusd_base::ids::MemberId;
+use rusd_cluster::members::{Member as Listed, Members};
+use rusd_cluster::state::Cluster;
+use rusd_cluster::v2::Time;
+use rusd_mvcc::watch::Watchers;
+use rusd_pb::raftpb::Entry;
+use rusd_raft::bootstrap::bootstrap;
+use rusd_raft::driver::{Change, Driver, Settings};
+use rusd_raft::node::{Gone, RaftNode};
+use rusd_state::apply::{Machine, Options};
+use rusd_state::lease::schedule::Schedule;
+use rusd_state::replica::{Agreed, EntryContent, Recovery, Replica};
+use rusd_testkit::{TestRng, mix};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
@@ -186,7 +186,7 @@ fn replay_with_other_flags<'a>(
     {
         return Ok(None);
     }
-    let mut chance = Chance::new(mix(facts.seed ^ facts.life));
+    let mut chance = TestRng::new(mix(facts.seed ^ facts.life));
     let options = Options {
         learners_max: [0, 2, 9][chance.below(3) as usize],
         patch: chance.below(37) as u32,

@@ -5,11 +5,11 @@ use super::{Changes, Deed, Env, Life, draw};
 use crate::bug::Bug;
 use crate::disk::Disk;
 use crate::world::SAVE_FAILED;
-use rusd::cluster::members::PeerChange;
-use rusd::pb::raftpb::{Entry, HardState, Message, Snapshot, SnapshotMetadata};
-use rusd::raft::node::{self, Outside, RaftNode};
-use rusd::raft::turn::World;
-use rusd::replica::AppliedChange;
+use rusd_cluster::members::PeerChange;
+use rusd_pb::raftpb::{Entry, HardState, Message, Snapshot, SnapshotMetadata};
+use rusd_raft::node::{self, Outside, RaftNode};
+use rusd_raft::ready::World;
+use rusd_state::replica::AppliedChange;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! WatchHub's part.
 
 use super::{Deed, Env, Life};
-use rusd::mvcc::watch::{Delivery, Outcome, Spec, StreamId};
+use rusd_mvcc::watch::{Delivery, Outcome, Spec, StreamId};
 
 /// Watchers are refused events once in so many times, as if their client did not read.
 const OFFERS_REFUSED: u64 = 5;

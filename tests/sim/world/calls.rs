@@ -5,8 +5,8 @@ use crate::clients::{Answer, Call, Op};
 use crate::invariants::Check;
 use crate::users;
 use prost::Message as _;
-use rusd::base::ids::LeaseId;
-use rusd::mvcc::Row;
+use rusd_base::ids::LeaseId;
+use rusd_mvcc::Row;
 
 /// How long a client waits for an answer, in microseconds.
 const CALL_TIMEOUT: u64 = 3_000_000;

@@ -5,9 +5,9 @@ use crate::bug::Bug;
 use crate::disk::State;
 use crate::invariants::Check;
 use crate::member::{Deed, Life, TURN_LATE_MAX};
-use rusd::base::ids::MemberId;
-use rusd::cluster::members::PeerChange;
-use rusd::pb::raftpb::{Message, MessageType};
+use rusd_base::ids::MemberId;
+use rusd_cluster::members::PeerChange;
+use rusd_pb::raftpb::{Message, MessageType};
 
 /// One in so many requests for a vote is the last that others hear of a candidate.
 const CANDIDATES_PER_CUT: u64 = 8;

@@ -5,7 +5,7 @@ use crate::bug::Bug;
 use crate::invariants::Check;
 use crate::member::{Facts, Life};
 use crate::plan::Plan;
-use rusd::base::ids::MemberId;
+use rusd_base::ids::MemberId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,8 +5,8 @@ use super::{TICK, World};
 use crate::bug::Bug;
 use crate::invariants::Check;
 use crate::member::Life;
-use rusd::mvcc::backend::BackendError;
-use rusd::replica::agreement::{Finding, ROUND};
+use rusd_mvcc::backend::BackendError;
+use rusd_state::replica::consistency_check::{Finding, ROUND};
 use std::sync::Arc;
 
 /// Within which a member knows that it is wrong, in microseconds.

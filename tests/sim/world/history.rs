@@ -4,10 +4,10 @@ use super::World;
 use crate::clients::Answer;
 use crate::invariants::Check;
 use crate::member::{Applied, HASHED, News, is_members};
-use rusd::apply::Effect;
-use rusd::lease::Change;
-use rusd::mvcc::Row;
-use rusd::replica::EntryContent;
+use rusd_mvcc::Row;
+use rusd_state::apply::Effect;
+use rusd_state::lease::Change;
+use rusd_state::replica::EntryContent;
 
 impl World {
     /// What a member has to say after it was told something.

@@ -4,10 +4,10 @@
 use super::{Event, Node, TICK, World};
 use crate::invariants::Check;
 use crate::member::Life;
-use rusd::base::ids::MemberId;
-use rusd::cluster::members::{self, Member, Members, PeerChange};
-use rusd::cluster::reconfig::{self, Reach};
-use rusd::pb::raftpb::ConfChange;
+use rusd_base::ids::MemberId;
+use rusd_cluster::members::{self, Member, Members, PeerChange};
+use rusd_cluster::reconfig::{self, Reach};
+use rusd_pb::raftpb::ConfChange;
 use std::collections::BTreeSet;
 
 /// Bit of the ids of what the operator asks for.
@@ -87,7 +87,7 @@ impl World {
         self.allows(allowed).then(|| (leader, members::promote_change(MemberId(learner))))
     }
 
-    fn allows(&self, rule: rusd::base::error::Result<()>) -> bool {
+    fn allows(&self, rule: rusd_base::error::Result<()>) -> bool {
         rule.is_ok() || !self.plan.strict
     }
 

@@ -10,7 +10,6 @@ mod members;
 mod watchers;
 
 use crate::bug::Bug;
-use crate::chance::{Chance, mix};
 use crate::clients::{CLIENTS, Clients};
 use crate::clock::Clock;
 use crate::disk::{Disk, Engine, State};
@@ -18,8 +17,9 @@ use crate::invariants::{Check, Invariants};
 use crate::member::{Deed, Env, Life, found};
 use crate::net::Net;
 use crate::plan::Plan;
-use rusd::mvcc::watch::StreamId;
-use rusd::pb::raftpb::{ConfState, Message};
+use rusd_mvcc::watch::StreamId;
+use rusd_pb::raftpb::{ConfState, Message};
+use rusd_testkit::{TestRng, mix};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::sync::Arc;
@@ -157,7 +157,7 @@ pub struct World {
     seed: u64,
     plan: Plan,
     bug: Option<Bug>,
-    chance: Chance,
+    chance: TestRng,
     start: Instant,
     now: u64,
     queue: BinaryHeap<Reverse<(u64, u64)>>,
@@ -229,7 +229,7 @@ impl World {
             plan,
             bug,
             clients: Clients::new(mix(seed), plan.users),
-            chance: Chance::new(seed),
+            chance: TestRng::new(seed),
             start: Instant::now(),
             now: 0,
             queue: BinaryHeap::new(),

@@ -3,7 +3,7 @@
 use super::{Event, World};
 use crate::bug::Bug;
 use crate::invariants::Check;
-use rusd::mvcc::watch::{Delivery, Event as Change, StreamId};
+use rusd_mvcc::watch::{Delivery, Event as Change, StreamId};
 use std::sync::Arc;
 
 impl World {

@@ -2,7 +2,7 @@
 
 use super::{NO_WATCHER, Table};
 use crate::grpcproxy::watch::client::ClientId;
-use crate::pb::etcdserverpb as rpc;
+use rusd_pb::etcdserverpb as rpc;
 use std::sync::Arc;
 
 impl Table {

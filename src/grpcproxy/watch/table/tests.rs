@@ -1,13 +1,13 @@
 //! The table between clients and members that are played here: one key, which each revision puts.
 
 use super::*;
-use crate::base::random::Random;
 use crate::grpcproxy::watch::outlet::{Inlet, queue_of};
-use crate::pb::mvccpb;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use prost::Message as _;
 use rpc::watch_request::RequestUnion;
+use rusd_pb::mvccpb;
+use rusd_testkit::TestRng;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -399,7 +399,7 @@ fn requests_that_members_refuse_are_refused() {
 #[test]
 fn nothing_is_missed_or_told_twice() {
     for seed in 1..=200_u64 {
-        let mut dice = Random(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15));
+        let mut dice = TestRng::new(seed);
         let mut random = |below: u64| dice.below(below);
         let mut world = World::at(10);
         let mut from = BTreeMap::new();

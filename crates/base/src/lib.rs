@@ -1,0 +1,24 @@
+//! Types and helpers that every crate shares: ids, etcd's errors, limits, the clock, URLs, thread
+//! pools and the etcd version to emulate. It knows nothing of keys, Raft or the network.
+
+pub mod backpressure;
+pub mod cgroup;
+pub mod clock;
+pub mod error;
+pub mod failpoint;
+pub mod file_limit;
+pub mod gojson;
+pub mod govalue;
+pub mod ids;
+pub mod large_buffer;
+pub mod limits;
+pub mod memory_limit;
+pub mod pacer;
+pub mod pinned_path;
+pub mod release;
+pub mod signals;
+pub mod skip_list_iter;
+pub mod status;
+pub mod streamed_file;
+pub mod threads;
+pub mod url;

@@ -1,0 +1,121 @@
+//! What full disks mean for a member and its cluster.
+//!
+//! While the voters with free space are a quorum, a full member goes into standby and the cluster
+//! keeps writing. Otherwise the full voters stay in Raft on the space that their WALs have
+//! reserved, and every member rejects puts as under etcd's NOSPACE alarm.
+//!
+//! Nothing of this is in the log or the store, so it ends with its cause, and is never mistaken for
+//! the quota's alarm or an operator's.
+
+use super::members::Members;
+use rusd_base::ids::MemberId;
+use rusd_pb::etcdserverpb as rpc;
+
+/// The state of one member's disk, as this member knows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskState {
+    HasSpace,
+    /// Only its reserve is left.
+    Full,
+    /// The WAL's reserve is used up too. Known of the local member only.
+    Exhausted,
+    /// The member cannot be reached.
+    Unknown,
+}
+
+/// The conclusions that one member draws from the disks of all.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DiskStatus {
+    /// The local member takes no part in Raft.
+    pub is_standby: bool,
+    /// Reachable voters with free space. Empty while no disk is full.
+    pub successors: Vec<MemberId>,
+    /// Full voters that the quorum needs. Puts are rejected unless this is empty.
+    pub needed: Vec<MemberId>,
+    /// Full members that the quorum does without.
+    down: Vec<MemberId>,
+}
+
+impl DiskStatus {
+    /// Decides for the member `own`.
+    pub fn of(
+        members: &Members,
+        own: MemberId,
+        disk: impl Fn(MemberId) -> DiskState,
+    ) -> DiskStatus {
+        let is_full = |id: &MemberId| matches!(disk(*id), DiskState::Full | DiskState::Exhausted);
+        let peers = members.iter().map(|member| MemberId(member.id)).filter(|id| *id != own);
+        // A member that joins is not in its own table yet.
+        let full: Vec<MemberId> = peers.chain([own]).filter(is_full).collect();
+        if full.is_empty() {
+            return DiskStatus::default();
+        }
+        let voters: Vec<MemberId> = members.conf_state().voters.into_iter().map(MemberId).collect();
+        let quorum = voters.len() / 2 + 1;
+        let has_space = |id: &MemberId| disk(*id) == DiskState::HasSpace;
+        let successors: Vec<MemberId> = voters.iter().copied().filter(has_space).collect();
+        let full_voters = full.iter().filter(|id| voters.contains(id)).count();
+        let are_needed = successors.len() < quorum && successors.len() + full_voters >= quorum;
+        let (needed, down): (Vec<_>, Vec<_>) =
+            full.into_iter().partition(|id| are_needed && voters.contains(id));
+        let is_standby = down.contains(&own) || disk(own) == DiskState::Exhausted;
+        DiskStatus { is_standby, successors, needed, down }
+    }
+
+    /// Whether a member counts as down because of its disk.
+    pub fn is_down(&self, id: MemberId) -> bool {
+        self.down.contains(&id)
+    }
+
+    /// Adds a NOSPACE alarm for each full voter that the quorum needs, unless it has one.
+    pub fn add_alarms(&self, alarms: &mut Vec<rpc::AlarmMember>) {
+        for id in &self.needed {
+            let alarm = rpc::AlarmMember { member_id: id.0, alarm: rpc::AlarmType::Nospace as i32 };
+            if !alarms.contains(&alarm) {
+                alarms.push(alarm);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::members::{Member, add_change};
+
+    /// Decides for member 1. A letter for each member: space, full, exhausted or unknown, in upper
+    /// case for a learner. Returns whether it is in standby, and whether it rejects puts.
+    fn decide(disks: &str) -> (bool, bool) {
+        let mut members = Members::default();
+        for (id, disk) in (1..).zip(disks.chars()) {
+            let peer_urls = vec![format!("http://m{id}:1")];
+            let is_learner = disk.is_uppercase();
+            let member = Member { id, peer_urls, is_learner, ..Member::default() };
+            members.apply(&add_change(&member)).unwrap();
+        }
+        let status = DiskStatus::of(&members, MemberId(1), |id| {
+            match disks.to_lowercase().as_bytes()[id.0 as usize - 1] {
+                b's' => DiskState::HasSpace,
+                b'f' => DiskState::Full,
+                b'e' => DiskState::Exhausted,
+                _ => DiskState::Unknown,
+            }
+        });
+        (status.is_standby, !status.needed.is_empty())
+    }
+
+    #[test]
+    fn a_full_disk_stops_puts_only_where_the_quorum_needs_it() {
+        for disks in ["s", "sss", "sfs", "sssff", "sF", "suu", "sfuuu"] {
+            assert_eq!(decide(disks), (false, false), "{disks}");
+        }
+        for disks in ["fss", "ess", "fsssf", "Fs", "Ff", "fuu"] {
+            assert!(decide(disks).0, "{disks} is in standby");
+            assert_eq!(decide(disks).1, disks == "Ff", "{disks}");
+        }
+        for disks in ["f", "fs", "sf", "fsu", "sfu", "sff", "fff", "fS"] {
+            assert_eq!(decide(disks), (false, true), "{disks}");
+        }
+        assert_eq!(decide("e"), (true, true));
+    }
+}

@@ -1,0 +1,18 @@
+//! The server's configuration: etcd's flags, `ETCD_*` variables and configuration file become one
+//! [`Config`], or are rejected with etcd's error text and exit code. It never starts anything.
+
+pub mod file;
+pub mod flags;
+pub mod gates;
+pub mod parse;
+pub mod settings;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+#[cfg(test)]
+mod tests;
+pub mod values;
+pub mod yaml;
+
+pub use parse::{ServerCommand, parse};
+use rusd_base::govalue;
+pub use settings::{Config, TlsConfig};

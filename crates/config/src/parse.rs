@@ -1,0 +1,271 @@
+//! From the server's arguments to its configuration: Go's flag grammar, then `ETCD_*` or the file.
+
+use serde_json::Value;
+
+use super::file;
+use super::flags::{self, FLAGS, Flag, Kind, USAGE, help};
+use super::govalue;
+use super::settings::{ADVERTISE_UNSET, Config, ConfigError, DefaultHost};
+use super::values::Values;
+use rusd_base::release::{GIT_SHA, GO_VERSION, Release, go_arch};
+use rusd_obs::log::{Level, Note};
+
+/// What the server's command line asks for.
+#[derive(Debug)]
+pub enum ServerCommand {
+    Serve(Box<Config>),
+    /// Print this to stdout and exit with 0.
+    Print(String),
+    /// Print `stderr`, which has its own newlines, and exit with `code`.
+    Exit {
+        stderr: String,
+        code: i32,
+    },
+}
+
+/// Reads the command line, whose first word is the program, and the environment.
+pub fn parse(
+    args: &[String],
+    env: &[(String, String)],
+    default_host: DefaultHost<'_>,
+) -> ServerCommand {
+    let words = args.get(1..).unwrap_or_default();
+    let release = release_of(words, env);
+    let minor = release.as_ref().map_or_else(|_| Release::default().minor(), Release::minor);
+    let mut values = Values::of(minor);
+    let junk = match read_flags(words, &mut values, |name| flags::find_in(minor, name)) {
+        Ok(junk) => junk,
+        Err(Stop::Help) => return ServerCommand::Print(help(minor)),
+        Err(Stop::Bad(why)) => return exit(format!("{why}\n{USAGE}\n"), 2),
+    };
+    let mut notes = Vec::new();
+    let outcome = match junk {
+        Some(word) => Err(ConfigError::Flags(format!("'{word}' is not a valid flag"))),
+        None => match release {
+            Err(why) => Err(ConfigError::Flags(why)),
+            Ok(release) if values.bool("version") => {
+                return ServerCommand::Print(version(release.name()));
+            }
+            Ok(release) => configure(values, env, &mut notes, default_host)
+                .map(|config| Config { release, ..config }),
+        },
+    };
+    match outcome {
+        Ok(mut config) => {
+            notes.push(running(args));
+            config.startup_notes = notes;
+            ServerCommand::Serve(Box::new(config))
+        }
+        Err(refusal) => refuse(refusal, args, notes),
+    }
+}
+
+fn exit(stderr: String, code: i32) -> ServerCommand {
+    ServerCommand::Exit { stderr, code }
+}
+
+/// Which flags there are depends on it. The configuration file says nothing of it: packages choose
+/// it, whatever their users configure.
+fn release_of(words: &[String], env: &[(String, String)]) -> Result<Release, String> {
+    let mut values = Values::of(Release::default().minor());
+    // Whatever is wrong before the flag is found again by whoever reads them all.
+    let any = |name: &str| {
+        FLAGS.iter().find(|flag| [Some(flag.name), flag.newer()].contains(&Some(name)))
+    };
+    let _ = read_flags(words, &mut values, any);
+    let variable = env.iter().find(|(name, text)| name == "RUSD_ETCD_VERSION" && !text.is_empty());
+    match variable {
+        Some((name, text)) if !values.is_set("etcd-version") => {
+            Release::parse(text).map_err(|why| format!("invalid value for {name}: {why}"))
+        }
+        _ => Release::parse(values.text("etcd-version"))
+            .map_err(|why| format!("invalid value for --etcd-version: {why}")),
+    }
+}
+
+/// The text of `--version`.
+pub fn version(release: &str) -> String {
+    format!(
+        "etcd Version: {release}\nGit SHA: {GIT_SHA}\nGo Version: {GO_VERSION}\nGo OS/Arch: \
+         {}/{}\nrusd Version: {}\n",
+        std::env::consts::OS,
+        go_arch(),
+        env!("CARGO_PKG_VERSION")
+    )
+}
+
+/// The log line with which etcd records its arguments.
+pub fn running(args: &[String]) -> Note {
+    Note::info("Running: ").field("args", Value::from(args.to_vec()))
+}
+
+/// etcd's last words for each kind of refusal.
+fn refuse(refusal: ConfigError, args: &[String], mut notes: Vec<Note>) -> ServerCommand {
+    let lines = |notes: &[Note]| notes.iter().map(Note::line).collect::<String>();
+    match refusal {
+        ConfigError::Flags(why) => {
+            notes.push(running(args));
+            notes.push(Note::warn("failed to verify flags").text("error", &why));
+        }
+        ConfigError::AdvertiseUnset => {
+            notes.push(running(args));
+            notes.push(Note::warn("failed to verify flags").text("error", ADVERTISE_UNSET));
+            notes.push(
+                Note::warn("advertise client URLs are not set").text("error", ADVERTISE_UNSET),
+            );
+        }
+        ConfigError::Panic(why) => return exit(format!("{}panic: {why}\n", lines(&notes)), 2),
+        ConfigError::Plain(why) => return exit(why, 1),
+        ConfigError::Shadowed(variable) => {
+            let text = "conflicting environment variable is shadowed by corresponding \
+             command-line flag (either unset environment variable or disable flag))";
+            notes.push(Note::new(Level::Fatal, text).text("environment-variable", &variable));
+        }
+        ConfigError::Start(why) => {
+            notes.push(running(args));
+            notes.push(Note::warn("failed to start etcd").text("error", &why));
+            notes.push(Note::new(Level::Fatal, "discovery failed").text("error", &why));
+        }
+    }
+    exit(lines(&notes), 1)
+}
+
+enum Stop {
+    Help,
+    Bad(String),
+}
+
+/// Go's flag grammar. Returns the first word that is not a flag.
+fn read_flags(
+    words: &[String],
+    values: &mut Values,
+    find: impl Fn(&str) -> Option<&'static Flag>,
+) -> Result<Option<String>, Stop> {
+    let mut words = words.iter();
+    while let Some(word) = words.next() {
+        let body = match word.strip_prefix("--").or_else(|| word.strip_prefix('-')) {
+            Some("") if word == "--" => return Ok(words.next().cloned()),
+            None | Some("") => return Ok(Some(word.clone())),
+            Some(body) => body,
+        };
+        if body.starts_with(['-', '=']) {
+            return Err(Stop::Bad(format!("bad flag syntax: {word}")));
+        }
+        let (name, given) = match body.split_once('=') {
+            Some((name, text)) => (name, Some(text)),
+            None => (body, None),
+        };
+        let Some(flag) = find(name) else {
+            if name == "help" || name == "h" {
+                return Err(Stop::Help);
+            }
+            let why = format!("flag provided but not defined: -{name}");
+            return Err(Stop::Bad(why));
+        };
+        let text = match (flag.kind, given) {
+            (_, Some(text)) => text,
+            (Kind::Bool | Kind::Ignored, None) => "true",
+            (_, None) => match words.next() {
+                Some(next) => next.as_str(),
+                None => return Err(Stop::Bad(format!("flag needs an argument: -{name}"))),
+            },
+        };
+        values.named(flag, name);
+        values.set(flag, text).map_err(|why| {
+            Stop::Bad(match flag.kind {
+                Kind::Bool => format!("invalid boolean value {text:?} for -{name}: {why}"),
+                _ => format!("invalid value {text:?} for flag -{name}: {why}"),
+            })
+        })?;
+    }
+    Ok(None)
+}
+
+fn configure(
+    mut values: Values,
+    env: &[(String, String)],
+    notes: &mut Vec<Note>,
+    default_host: DefaultHost<'_>,
+) -> Result<Config, ConfigError> {
+    let variable = env.iter().find(|(name, _)| name == "ETCD_CONFIG_FILE");
+    let path = match (values.text("config-file"), variable) {
+        ("", Some((_, path))) => path.clone(),
+        (path, _) => path.to_string(),
+    };
+    if !path.is_empty() {
+        let values = file::read(&path, values.minor(), notes)?;
+        let config = Config::from_values(&values, notes, default_host)?;
+        notes.push(
+            Note::info(
+                "loaded server configuration, other configuration command line flags and \
+             environment variables will be ignored if provided",
+            )
+            .text("path", &path),
+        );
+        return Ok(config);
+    }
+    read_env(env, &mut values, notes)?;
+    for name in ["raft-read-timeout", "raft-write-timeout"] {
+        if values.nanos(name) < 5_000_000_000 {
+            let least = govalue::duration_text(5_000_000_000);
+            notes.push(Note::info(format!("{name} increased to minimum value: {least}")));
+        }
+    }
+    Config::from_values(&values, notes, default_host)
+}
+
+/// Sets flags from ETCD_*. As in etcd, a variable whose flag is also given ends the program.
+fn read_env(
+    env: &[(String, String)],
+    values: &mut Values,
+    notes: &mut Vec<Note>,
+) -> Result<(), ConfigError> {
+    let version = "ETCD_VERSION";
+    if let Some((_, text)) = env.iter().find(|(name, text)| name == version && !text.is_empty()) {
+        notes.push(
+            Note::warn("cannot set special environment variable")
+                .text("key", version)
+                .text("value", text),
+        );
+    }
+    // That one's variable is no etcd's, and may stand beside the flag.
+    let minor = values.minor();
+    let flags = FLAGS.iter().filter(|flag| flag.name != "etcd-version" && flag.is_in(minor));
+    let mut flags: Vec<&'static Flag> = flags.collect();
+    flags.sort_unstable_by_key(|flag| flag.name);
+    let (mut used, mut shadowed, mut failure) = (vec![version.to_string()], Vec::new(), None);
+    for flag in flags {
+        let names: Vec<String> = flag.names(minor).map(flags::variable).collect();
+        if values.is_set(flag.name) {
+            shadowed.extend(names);
+            continue;
+        }
+        let found = env.iter().find(|(known, text)| names.contains(known) && !text.is_empty());
+        let Some((name, text)) = found else { continue };
+        let name = name.clone();
+        if name == version {
+            continue;
+        }
+        match values.set(flag, text) {
+            Ok(()) => notes.push(
+                Note::info("recognized and used environment variable")
+                    .text("variable-name", &name)
+                    .text("variable-value", text),
+            ),
+            Err(why) => failure = Some(format!("invalid value {text:?} for {name}: {why}")),
+        }
+        used.push(name);
+    }
+    for (name, text) in env.iter().filter(|(name, _)| !used.contains(name)) {
+        if shadowed.contains(name) {
+            return Err(ConfigError::Shadowed(name.clone()));
+        }
+        if name.starts_with("ETCD_") {
+            notes.push(
+                Note::warn("unrecognized environment variable")
+                    .text("environment-variable", &format!("{name}={text}")),
+            );
+        }
+    }
+    failure.map_or(Ok(()), |why| Err(ConfigError::Flags(why)))
+}

@@ -1,0 +1,97 @@
+//! HTTP for the library of buckets, over this program's own names, sockets and TLS.
+
+use crate::format::SECTION_BYTES_MAX;
+use http::header::HOST;
+use http_body_util::{BodyExt as _, Limited};
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
+    HttpResponse, HttpService,
+};
+use parking_lot::Mutex;
+use rusd_base::url::Url;
+use rusd_transport::client::Client;
+use rusd_transport::tls::{Connector, TlsInfo};
+use rusd_transport::web::address;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+use tower::BoxError;
+
+/// How long a server may be silent.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+/// A request has a second more for each so many bytes that it sends.
+const BYTES_PER_SECOND_MIN: usize = 64 << 10;
+/// Connections that are kept for the next request.
+const IDLE_MAX: usize = 16;
+
+type Connection = (Url, Client<HttpRequestBody>);
+
+#[derive(Clone)]
+pub struct Connections {
+    connector: Connector,
+    /// Taken and put back by the threads that read and write.
+    idle: Arc<Mutex<Vec<Connection>>>,
+}
+
+impl Connections {
+    /// Servers are checked against this file, or against the system's roots.
+    pub fn new(trusted_ca_file: Option<PathBuf>) -> Connections {
+        let info = Arc::new(TlsInfo { trusted_ca_file, ..TlsInfo::default() });
+        Connections { connector: Connector::new(info, Vec::new()), idle: Arc::default() }
+    }
+
+    fn take_idle(&self, server: &Url) -> Option<Client<HttpRequestBody>> {
+        let mut idle = self.idle.lock();
+        idle.retain(|(_, client)| !client.sender.is_closed());
+        let at = idle.iter().rposition(|(to, client)| to == server && client.sender.is_ready())?;
+        Some(idle.remove(at).1)
+    }
+
+    async fn exchange(&self, mut request: HttpRequest) -> Result<HttpResponse, BoxError> {
+        let uri = request.uri().clone();
+        let server = address(&uri)?;
+        let mut client = match self.take_idle(&server) {
+            Some(client) => client,
+            None => Client::over(self.connector.connect(&server).await?).await?,
+        };
+        let host = uri.authority().map_or("", |authority| authority.as_str());
+        request.headers_mut().entry(HOST).or_insert(host.parse()?);
+        *request.uri_mut() = uri.path_and_query().map_or("/", |path| path.as_str()).parse()?;
+        let sending = request.body().content_length() / BYTES_PER_SECOND_MIN;
+        let limit = SILENCE_MAX + Duration::from_secs(sending as u64);
+        let (head, body) = timeout(limit, client.sender.send_request(request)).await??.into_parts();
+        let mut body = Limited::new(body, SECTION_BYTES_MAX);
+        let mut whole = Vec::new();
+        while let Some(frame) = timeout(SILENCE_MAX, body.frame()).await? {
+            whole.extend_from_slice(&frame?.into_data().unwrap_or_default());
+        }
+        let mut idle = self.idle.lock();
+        if idle.len() < IDLE_MAX {
+            idle.push((server, client));
+        }
+        Ok(HttpResponse::from_parts(head, whole.into()))
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for Connections {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        // The kind that is always repeated: no request of ours does harm the second time.
+        let repeatable = |error| HttpError::new_boxed(HttpErrorKind::Request, error);
+        self.exchange(request).await.map_err(repeatable)
+    }
+}
+
+impl HttpConnector for Connections {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+impl std::fmt::Debug for Connections {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Connections").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,298 @@
+//! etcd's Range at a revision, with its filters, orders and limits.
+
+use crate::backend::BackendError;
+use crate::contents::Contents;
+use crate::fetch::changed;
+use crate::index::Keys;
+use crate::row::{Change, Row, key_only};
+use crate::versions::Versions;
+use bytes::Bytes;
+use rusd_base::error::Error;
+use rusd_base::large_buffer::Block;
+use rusd_pb::etcdserverpb as rpc;
+use rusd_pb::etcdserverpb::range_request::{SortOrder, SortTarget};
+
+/// Why a read gave nothing.
+#[derive(Clone, Debug)]
+pub enum ReadError {
+    Refused(Error),
+    /// The engine failed or lost a row.
+    Damage(BackendError),
+}
+
+impl From<BackendError> for ReadError {
+    fn from(damage: BackendError) -> Self {
+        Self::Damage(damage)
+    }
+}
+
+impl From<ReadError> for Error {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Refused(error) => error,
+            ReadError::Damage(_) => Self::Corrupt,
+        }
+    }
+}
+
+/// Bytes of rows above which an answer is not made as a whole, if that can be.
+pub const WHOLE_BYTES_MAX: u64 = 256 * 1024;
+/// Rows of a long answer that are read at a time, if it is made as a whole.
+const READ_AT_A_TIME: usize = 1024;
+/// Their bytes, unless a single row has more.
+pub(super) const READ_BYTES_MAX: u64 = 1024 * 1024;
+/// Bytes that most keys do not have.
+const KEY_BYTES_USUAL: u32 = 256;
+
+/// What a range has found.
+pub(super) struct Selected {
+    pub(super) versions: Versions,
+    /// The newest revision, and the one that the range is about.
+    pub(super) current: i64,
+    pub(super) at: i64,
+    pub(super) more: bool,
+    pub(super) count: i64,
+    /// Whether the rows go out as they are, all and in this order.
+    pub(super) is_plain: bool,
+}
+
+/// The work that follows from the options of a range, whatever the store holds.
+pub(super) struct Plan {
+    /// Rows that have to be read.
+    pub(super) rows_max: usize,
+    /// The limit applies in the order of the index: nothing is sorted or filtered by content.
+    is_cut: bool,
+    /// The rows are sent as they are read.
+    pub(super) is_plain: bool,
+    /// Values are dropped as soon as they are read.
+    pub(super) drops_values: bool,
+}
+
+impl Plan {
+    pub(super) fn of(request: &rpc::RangeRequest) -> Plan {
+        let (by_mod, by_create) = filters(request);
+        let order = order(request);
+        let is_cut = order == SortOrder::None && !by_create;
+        // As in etcd, the target alone does not lift the limit before sorting; the order does.
+        let limit = usize::try_from(request.limit).unwrap_or(0);
+        let rows_max = match limit {
+            _ if request.count_only => 0,
+            0 => usize::MAX,
+            _ if is_cut => limit,
+            _ if request.sort_order != 0 || by_mod || by_create => usize::MAX,
+            _ => limit + 1,
+        };
+        let by_value = order != SortOrder::None && target(request) == SortTarget::Value;
+        let (is_plain, drops_values) =
+            (is_cut && !request.keys_only, request.keys_only && !by_value);
+        Plan { rows_max, is_cut, is_plain, drops_values }
+    }
+}
+
+impl Contents {
+    /// Answers a range with `current` as the newest revision. The open transaction that asks, if
+    /// any, made that one by `changes`.
+    pub(crate) fn range(
+        &self,
+        request: &rpc::RangeRequest,
+        current: i64,
+        changes: &[Change],
+    ) -> Result<rpc::RangeResponse, ReadError> {
+        let selected = self.select(request, current)?;
+        Ok(self.finish(request, selected, changes)?)
+    }
+
+    /// The revision that a range is about, if it can be read.
+    pub(super) fn revision_of(
+        &self,
+        request: &rpc::RangeRequest,
+        current: i64,
+    ) -> Result<i64, ReadError> {
+        if request.revision > current {
+            return Err(ReadError::Refused(Error::FutureRev));
+        }
+        let at = if request.revision > 0 { request.revision } else { current };
+        if at < self.compact_revision() {
+            return Err(ReadError::Refused(Error::Compacted));
+        }
+        Ok(at)
+    }
+
+    /// Finds the versions that a range is about.
+    pub(super) fn select(
+        &self,
+        request: &rpc::RangeRequest,
+        current: i64,
+    ) -> Result<Selected, ReadError> {
+        let at = self.revision_of(request, current)?;
+        let Plan { rows_max: most, is_cut, is_plain, .. } = Plan::of(request);
+        let keys = Keys::new(&request.key, &request.range_end);
+        let (min, max) = (request.min_mod_revision, request.max_mod_revision);
+        let mut versions = Versions::new(at);
+        let (mut seen, mut is_whole) = (0, most > 0);
+        if is_whole {
+            self.index.visit_at(keys, at, |found| {
+                seen += 1;
+                if within(found.revision.main, min, max) {
+                    is_whole = versions.len() < most;
+                    if is_whole {
+                        versions.push(found);
+                    }
+                }
+                is_whole
+            });
+        }
+        let count = if is_whole { seen } else { self.index.count_at(keys, at) };
+        let more = is_cut && !request.count_only && !is_whole;
+        Ok(Selected { versions, current, at, more, count: count as i64, is_plain })
+    }
+
+    /// Reads the rows of what was selected, and does with them what only they can tell.
+    pub(super) fn finish(
+        &self,
+        request: &rpc::RangeRequest,
+        selected: Selected,
+        changes: &[Change],
+    ) -> Result<rpc::RangeResponse, BackendError> {
+        let Selected { mut versions, current, mut more, count, is_plain, .. } = selected;
+        let fresh = |revision| changed(changes, current, revision);
+        let len = versions.len();
+        if is_plain && versions.bytes() <= WHOLE_BYTES_MAX {
+            let rows = self.rows(&*self.backend, &versions.take_all(), len, fresh)?;
+            return Ok(rpc::RangeResponse {
+                header: Some(header(current)),
+                kvs: rows,
+                more,
+                count,
+            });
+        }
+        let (min, max) = (request.min_create_revision, request.max_create_revision);
+        let by_create = filters(request).1;
+        let strips = Plan::of(request).drops_values;
+        let row_max = if strips { KEY_BYTES_USUAL } else { u32::MAX };
+        let bytes_max = versions.bytes().min(len as u64 * u64::from(row_max));
+        let mut copies = Copies::new(usize::try_from(bytes_max).unwrap_or_default());
+        while versions.len() > 0 {
+            let items = versions.take(READ_AT_A_TIME, READ_BYTES_MAX);
+            for row in self.rows(&*self.backend, &items, len, fresh)? {
+                if by_create && !within(Row::parse(&row)?.create_revision, min, max) {
+                    continue;
+                }
+                copies.push(&if strips { key_only(&row)? } else { row });
+            }
+        }
+        let mut rows = copies.finish();
+        rows = sorted(rows, request)?;
+        let limit = usize::try_from(request.limit).unwrap_or(0);
+        if limit > 0 && rows.len() > limit {
+            rows.truncate(limit);
+            more = true;
+        }
+        if request.keys_only && !strips {
+            for row in &mut rows {
+                *row = key_only(row)?;
+            }
+        }
+        Ok(rpc::RangeResponse { header: Some(header(current)), kvs: rows, more, count })
+    }
+}
+
+/// Rows that an answer keeps. They are copies: the engine's may be pieces of pages, which would
+/// stay with them.
+struct Copies {
+    rows: Vec<Bytes>,
+    /// Those after them, and where each ends.
+    block: Block,
+    ends: Vec<usize>,
+}
+
+impl Copies {
+    /// Room for rows of so many bytes, about.
+    fn new(bytes: usize) -> Self {
+        Self { rows: Vec::new(), block: Block::new(bytes), ends: Vec::new() }
+    }
+
+    fn push(&mut self, row: &[u8]) {
+        if self.block.left() < row.len() {
+            self.next_block(row.len().max(self.block.filled() / 2));
+        }
+        self.block.fill(row);
+        self.ends.push(self.block.filled());
+    }
+
+    fn next_block(&mut self, bytes: usize) {
+        let block = std::mem::replace(&mut self.block, Block::new(bytes)).finish();
+        let mut from = 0;
+        self.rows.extend(
+            self.ends.drain(..).map(|to| block.slice(std::mem::replace(&mut from, to)..to)),
+        );
+    }
+
+    fn finish(mut self) -> Vec<Bytes> {
+        self.next_block(0);
+        self.rows
+    }
+}
+
+/// Whether a range wants certain revisions only, of the last change and of the creation.
+fn filters(request: &rpc::RangeRequest) -> (bool, bool) {
+    (
+        request.min_mod_revision != 0 || request.max_mod_revision != 0,
+        request.min_create_revision != 0 || request.max_create_revision != 0,
+    )
+}
+
+/// An order that etcd does not know lifts the limit like any other, and sorts nothing.
+fn order(request: &rpc::RangeRequest) -> SortOrder {
+    match SortOrder::try_from(request.sort_order) {
+        Ok(SortOrder::None) if target(request) != SortTarget::Key => SortOrder::Ascend,
+        // That is the order of the index.
+        Ok(SortOrder::Ascend) if target(request) == SortTarget::Key => SortOrder::None,
+        Ok(order) => order,
+        Err(_) => SortOrder::None,
+    }
+}
+
+fn target(request: &rpc::RangeRequest) -> SortTarget {
+    SortTarget::try_from(request.sort_target).unwrap_or(SortTarget::Key)
+}
+
+/// A response header with the revision; the edge fills in the rest.
+pub fn header(revision: i64) -> rpc::ResponseHeader {
+    rpc::ResponseHeader { revision, ..Default::default() }
+}
+
+pub(super) fn within(revision: i64, min: i64, max: i64) -> bool {
+    (min == 0 || revision >= min) && (max == 0 || revision <= max)
+}
+
+/// What a row is sorted by.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Place<'a> {
+    Number(i64),
+    Bytes(&'a [u8]),
+}
+
+fn sorted(rows: Vec<Bytes>, request: &rpc::RangeRequest) -> Result<Vec<Bytes>, BackendError> {
+    let (order, target) = (order(request), target(request));
+    if order == SortOrder::None {
+        return Ok(rows);
+    }
+    let mut places: Vec<(Place<'_>, usize)> = Vec::with_capacity(rows.len());
+    for (at, row) in rows.iter().enumerate() {
+        let row = Row::parse(row)?;
+        let place = match target {
+            SortTarget::Key => Place::Bytes(row.key),
+            SortTarget::Version => Place::Number(row.version),
+            SortTarget::Create => Place::Number(row.create_revision),
+            SortTarget::Mod => Place::Number(row.mod_revision),
+            SortTarget::Value => Place::Bytes(row.value),
+        };
+        places.push((place, at));
+    }
+    places.sort_by(|(a, _), (b, _)| {
+        let ascending = a.cmp(b);
+        if order == SortOrder::Descend { ascending.reverse() } else { ascending }
+    });
+    Ok(places.iter().map(|&(_, at)| rows[at].clone()).collect())
+}

@@ -1,0 +1,509 @@
+//! RawNode with etcd's settings: what to save, what to send and what to apply, in that order.
+
+use crate::log::{Archive, Log, LogStart};
+use crate::persist::Saving;
+use crate::validate::{self, Refused};
+use bytes::Bytes;
+use prost::Message as _;
+use raft::{Config, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
+use rusd_base::error::Error;
+use rusd_base::ids::MemberId;
+use rusd_base::limits;
+use rusd_pb::raftpb::{
+    ConfChange, ConfChangeV2, ConfState, Entry, EntryType, HardState, Message, MessageType,
+    Snapshot,
+};
+
+/// Ticks from when a leader's process is known to have ended to the first campaign: by then the
+/// others know it, too.
+const FIRST_CAMPAIGN_TICKS: usize = 2;
+/// Ticks between the campaigns of the voters after that.
+const CAMPAIGN_STEP_TICKS: usize = 2;
+
+/// etcd's settings that a flag or the cluster's size decides.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    pub member: MemberId,
+    /// Ticks without a leader before an election (etcd: election timeout / heartbeat interval).
+    pub election_ticks: usize,
+    pub pre_vote: bool,
+    /// Everything up to here was applied before raft starts.
+    pub applied: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Standing {
+    pub term: u64,
+    /// 0 when there is none.
+    pub leader: MemberId,
+    pub is_leader: bool,
+    pub is_learner: bool,
+    /// It is the only voter and there is no learner: nobody else leads, commits or applies.
+    pub is_alone: bool,
+    pub committed: u64,
+}
+
+/// One round of work, which [`Driver::turn`] does in the one safe order.
+#[derive(Debug, Default)]
+pub(super) struct Work {
+    pub(super) number: u64,
+    pub(super) term: u64,
+    /// From the leader, of what it has released of its log.
+    pub(super) snapshot: Option<Snapshot>,
+    pub(super) entries: Vec<Entry>,
+    /// There are entries, a vote or a term that must be on disk before `later` leaves.
+    pub(super) must_save: bool,
+    /// May leave before the save.
+    pub(super) messages: Vec<Message>,
+    /// May not.
+    pub(super) later: Vec<Message>,
+    /// Answers to read-index rounds: (context, index).
+    pub(super) read_states: Vec<(u64, u64)>,
+    /// Committed and on disk before this round.
+    pub(super) committed: Vec<Entry>,
+}
+
+/// Whether a follower's or candidate's message says nothing that its disk has to stand by. A
+/// leader's never do: it counts itself only when its own save is over. The answer to a heartbeat of
+/// a term that is not saved yet does no harm: whoever has committed in a later term has it on the
+/// disks of a quorum, and one of those would have to answer, too. Pre-votes change nothing.
+fn leaves_early(message: &Message) -> bool {
+    matches!(
+        message.get_msg_type(),
+        MessageType::MsgHeartbeatResponse
+            | MessageType::MsgRequestPreVote
+            | MessageType::MsgRequestPreVoteResponse
+            | MessageType::MsgPropose
+            | MessageType::MsgReadIndex
+            | MessageType::MsgTransferLeader
+    )
+}
+
+/// The proposal was not taken: there is no leader, or it is being transferred.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Dropped;
+
+pub struct Driver<A: Archive> {
+    raw: RawNode<Log<A>>,
+    member: MemberId,
+    pub(super) saving: Saving,
+    /// The newest hard state that was handed to the disk.
+    pub(super) state_saved: HardState,
+}
+
+impl<A: Archive> Driver<A> {
+    /// Starts from a recovered log.
+    pub fn new(
+        settings: Settings,
+        start: LogStart,
+        archive: A,
+        logger: &slog::Logger,
+    ) -> Result<Driver<A>, raft::Error> {
+        let config = Config {
+            id: settings.member.0,
+            election_tick: settings.election_ticks,
+            heartbeat_tick: 1,
+            applied: settings.applied,
+            max_size_per_msg: limits::RAFT_MESSAGE_BYTES_MAX,
+            max_inflight_msgs: limits::RAFT_INFLIGHT_MAX,
+            check_quorum: true,
+            pre_vote: settings.pre_vote,
+            read_only_option: ReadOnlyOption::Safe,
+            max_committed_size_per_ready: limits::RAFT_MESSAGE_BYTES_MAX,
+            ..Config::default()
+        };
+        let state_saved = start.hard_state;
+        let mut log = Log::new(archive, start);
+        log.set_applied(settings.applied);
+        let raw = RawNode::new(&config, log, logger)?;
+        Ok(Driver {
+            raw,
+            member: settings.member,
+            saving: Saving::new(state_saved.term),
+            state_saved,
+        })
+    }
+
+    /// Where this member stands now.
+    pub fn standing(&self) -> Standing {
+        let raft = &self.raw.raft;
+        Standing {
+            term: raft.term,
+            leader: MemberId(raft.leader_id),
+            is_leader: raft.state == StateRole::Leader,
+            is_learner: raft.prs().conf().learners().contains(&self.member.0),
+            is_alone: self.is_single_voter() && raft.prs().iter().count() == 1,
+            committed: raft.raft_log.committed,
+        }
+    }
+
+    /// This member's ID.
+    pub fn member(&self) -> MemberId {
+        self.member
+    }
+
+    /// Becomes a follower without a leader. Term and vote stay.
+    pub(super) fn step_down(&mut self) {
+        let term = self.raw.raft.term;
+        self.raw.raft.become_follower(term, raft::INVALID_ID);
+    }
+
+    fn is_voter(&self) -> bool {
+        self.raw.raft.prs().conf().voters().contains(self.member.0)
+    }
+
+    /// The only voter may campaign at once instead of waiting for its election timeout.
+    pub fn is_single_voter(&self) -> bool {
+        self.is_voter() && self.raw.raft.prs().is_singleton()
+    }
+
+    /// One heartbeat interval has passed. Whoever is the only voter does not campaign while its log
+    /// is on its way to the disk: it would lead at once, and raft takes a leader's log to be there.
+    pub fn tick(&mut self) {
+        let leads = self.raw.raft.state == StateRole::Leader;
+        if leads || !self.is_single_voter() || !self.is_saving() {
+            self.raw.tick();
+        }
+    }
+
+    /// Heartbeat intervals in an election timeout.
+    pub fn election_ticks(&self) -> usize {
+        self.raw.raft.election_timeout()
+    }
+
+    /// Starts an election.
+    pub fn campaign(&mut self) -> Result<(), raft::Error> {
+        self.raw.campaign()
+    }
+
+    /// Proposes all payloads as one message, so that one append carries them.
+    pub fn propose(&mut self, payloads: Vec<Bytes>) -> Result<(), Dropped> {
+        assert!(!payloads.is_empty());
+        let entries = payloads
+            .into_iter()
+            .map(|data| Entry { data, ..Entry::default() })
+            .collect::<Vec<Entry>>();
+        let message = Message {
+            msg_type: MessageType::MsgPropose as i32,
+            from: self.member.0,
+            entries,
+            ..Message::default()
+        };
+        self.raw.step(message).map_err(|_| Dropped)
+    }
+
+    /// Proposes a conf change, in a message of its own.
+    pub fn propose_change(&mut self, change: &ConfChange) -> Result<(), Dropped> {
+        let entry = Entry {
+            entry_type: EntryType::EntryConfChange as i32,
+            data: change.encode_to_vec().into(),
+            ..Entry::default()
+        };
+        let message = Message {
+            msg_type: MessageType::MsgPropose as i32,
+            from: self.member.0,
+            entries: vec![entry],
+            ..Message::default()
+        };
+        self.raw.step(message).map_err(|_| Dropped)
+    }
+
+    /// Whether a conf change would not be dropped: as [`Driver::takes_proposals`], and a leader has
+    /// applied all earlier ones. With one still under way the crate makes an empty entry of it.
+    pub fn takes_changes(&self) -> bool {
+        let leads = self.raw.raft.state == StateRole::Leader;
+        self.takes_proposals() && !(leads && self.raw.raft.has_pending_conf())
+    }
+
+    /// Whether a message proposes a conf change that a leader would make an empty entry of, because
+    /// it has not taken an earlier one yet: whoever asked would wait in vain.
+    pub fn holds_back(&self, message: &Message) -> bool {
+        let changes = |entry: &Entry| entry.get_entry_type() != EntryType::EntryNormal;
+        message.get_msg_type() == MessageType::MsgPropose
+            && message.entries.iter().any(changes)
+            && self.raw.raft.state == StateRole::Leader
+            && self.raw.raft.has_pending_conf()
+    }
+
+    /// How far the log of `member` is known to be as this one's, and this one's own length on disk,
+    /// both as indexes. `NotLeader` from who cannot know, `MemberNotFound` if raft has no such
+    /// member.
+    pub fn progress(&self, member: MemberId) -> Result<(u64, u64), Error> {
+        if !self.standing().is_leader {
+            return Err(Error::NotLeader);
+        }
+        let matched = |id: MemberId| self.raw.raft.prs().get(id.0).map(|progress| progress.matched);
+        let theirs = matched(member).ok_or(Error::MemberNotFound)?;
+        Ok((theirs, matched(self.member).unwrap_or_default()))
+    }
+
+    pub fn step(&mut self, message: Message) -> Result<(), Refused> {
+        let standing = self.standing();
+        let log = &self.raw.raft.raft_log;
+        let position = validate::Position {
+            member: self.member,
+            term: standing.term,
+            last_index: log.last_index(),
+            committed: standing.committed,
+            leader: standing.leader,
+            is_leader: standing.is_leader,
+        };
+        validate::admit(&message, position, |index| log.term(index).ok())?;
+        let asks = [MessageType::MsgAppendResponse, MessageType::MsgReadIndex];
+        if self.leads_from_outside() && asks.contains(&message.get_msg_type()) {
+            return Ok(());
+        }
+        self.fit_window(message.from);
+        // The crate's own errors here (an unknown peer's response, a dropped proposal) change
+        // nothing; the sender retries as it would after a lost message.
+        let _ = self.raw.step(message);
+        Ok(())
+    }
+
+    /// Sets how many appends may be on their way to a peer, before its answer lets more go.
+    fn fit_window(&mut self, peer: u64) {
+        let Some(progress) = self.raw.raft.prs().get(peer) else { return };
+        let window = match self.raw.store().is_archived(progress.next_idx) {
+            true => limits::RAFT_INFLIGHT_FROM_DISK_MAX,
+            false => limits::RAFT_INFLIGHT_MAX,
+        };
+        self.raw.raft.adjust_max_inflight_msgs(peer, window);
+    }
+
+    /// Asks for a read index under a context that was never used before.
+    pub fn read_index(&mut self, context: u64) {
+        self.raw.read_index(context.to_be_bytes().to_vec());
+    }
+
+    /// Hands leadership to another voter once its log is as long as this member's; given up after
+    /// an election timeout. Nothing if this member does not lead or `to` is no voter.
+    pub fn transfer_leader(&mut self, to: MemberId) {
+        if self.standing().is_leader {
+            self.raw.transfer_leader(to.0);
+        }
+    }
+
+    /// Whether a majority of others have entries on their disks that this member's lacks. They are
+    /// quicker, and can elect one of them without its vote.
+    pub(super) fn is_outrun(&self) -> bool {
+        let log = &self.raw.raft.raft_log;
+        log.committed > log.persisted
+    }
+
+    /// The voter that a leader's own troubles should make the leader: one that it has heard of
+    /// lately, with the longest log.
+    pub fn successor(&self) -> Option<MemberId> {
+        let others = self.raw.raft.prs().iter().filter(|(id, progress)| {
+            let is_voter = self.raw.raft.prs().conf().voters().contains(**id);
+            is_voter && **id != self.member.0 && progress.recent_active
+        });
+        others.max_by_key(|(id, progress)| (progress.matched, **id)).map(|(id, _)| MemberId(*id))
+    }
+
+    /// Whether a proposal would not be dropped: there is a leader, and it is not handing over.
+    pub fn takes_proposals(&self) -> bool {
+        let raft = &self.raw.raft;
+        raft.leader_id != raft::INVALID_ID
+            && raft.lead_transferee.is_none()
+            && !self.leads_from_outside()
+    }
+
+    /// Whether a leader may answer read indexes: it has committed in its own term, and is a member.
+    pub fn can_read_index(&self) -> bool {
+        if self.leads_from_outside() {
+            return false;
+        }
+        let standing = self.standing();
+        if !standing.is_leader {
+            return standing.leader.0 != 0;
+        }
+        self.raw.raft.raft_log.term(standing.committed).is_ok_and(|term| term == standing.term)
+    }
+
+    /// A snapshot has reached the peer, or not.
+    pub fn report_snapshot(&mut self, id: MemberId, delivered: bool) {
+        let status = if delivered { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
+        self.raw.report_snapshot(id.0, status);
+    }
+
+    /// A message to the peer was lost.
+    pub fn report_unreachable(&mut self, id: MemberId) {
+        self.raw.report_unreachable(id.0);
+    }
+
+    /// The port of a peer refuses connections: its process has ended. If that led, and is silent,
+    /// this member no longer waits out an election timeout for it, nor refuses others its pre-vote
+    /// for its sake. The voters then campaign one after another, so that votes are not split. That
+    /// a leader is thought gone which is not costs an election at most.
+    pub fn report_refusal(&mut self, id: MemberId) {
+        let (member, raft) = (self.member, &mut self.raw.raft);
+        let (waited, timeout) = (raft.election_elapsed, raft.election_timeout());
+        let follows = raft.state == StateRole::Follower && raft.leader_id == id.0;
+        if !follows || !raft.pre_vote || !(1..timeout).contains(&waited) {
+            return;
+        }
+        let voters = raft.prs().conf().voters().ids();
+        let before = voters.iter().filter(|&voter| voter < member.0 && voter != id.0).count();
+        let pause = FIRST_CAMPAIGN_TICKS + CAMPAIGN_STEP_TICKS * before;
+        raft.election_elapsed = timeout;
+        raft.set_randomized_election_timeout((timeout + pause).min(2 * timeout - 1));
+    }
+
+    /// Applies a committed conf change; node 0 for one that membership rejected. Must precede
+    /// [`Driver::applied`] of its index.
+    pub fn apply_conf_change(&mut self, change: &Change) -> Result<ConfState, raft::Error> {
+        let state = match change {
+            Change::V1(change) => self.raw.apply_conf_change(change)?,
+            Change::V2(change) => self.raw.apply_conf_change(change)?,
+        };
+        self.raw.mut_store().set_conf_state(state.clone());
+        if self.leads_from_outside() && self.is_saving() {
+            // Once they are saved the crate would look for this member's own progress.
+            self.step_down();
+        }
+        Ok(state)
+    }
+
+    /// Whether this member leads and was removed. Until it ends it says so to the others with each
+    /// heartbeat, as in etcd, but it commits nothing: the crate would look for its own progress and
+    /// panic. Nor does it answer reads, since the crate asks nobody where one voter is left,
+    /// whoever that is.
+    fn leads_from_outside(&self) -> bool {
+        let raft = &self.raw.raft;
+        raft.state == StateRole::Leader && raft.prs().get(self.member.0).is_none()
+    }
+
+    /// The machine has applied everything up to `index`, which may be said more than once.
+    pub fn applied(&mut self, index: u64) {
+        if index > self.raw.raft.raft_log.applied {
+            self.raw.advance_apply_to(index);
+        }
+        self.raw.mut_store().set_applied(index);
+    }
+
+    /// The log on disk begins behind this index from now on. A member that needs entries up to it
+    /// needs a snapshot. False if it began there already.
+    pub fn compact(&mut self, floor: u64) -> bool {
+        self.raw.mut_store().set_floor(floor)
+    }
+
+    /// The next round of work, if there is any. Raft goes on as if it were done, but for what waits
+    /// for [`Driver::persisted`].
+    pub(super) fn work(&mut self) -> Option<Work> {
+        if !self.raw.has_ready() {
+            return None;
+        }
+        let mut ready = self.raw.ready();
+        let (mut messages, mut later) = (ready.take_messages(), ready.take_persisted_messages());
+        let term = self.raw.raft.term;
+        if term > self.saving.term {
+            // Only who votes alone leads before its term is on disk. After a power cut it would
+            // lead in it once more, with other entries than a learner has got.
+            later.splice(..0, messages.drain(..));
+        }
+        messages.extend(later.extract_if(.., |message| leaves_early(message)));
+        let snapshot = Some(ready.snapshot()).filter(|snapshot| !snapshot.is_empty()).cloned();
+        let entries = ready.take_entries();
+        let log = self.raw.mut_store();
+        if let Some(snapshot) = &snapshot {
+            log.restart(snapshot.get_metadata());
+        }
+        log.append(&entries);
+        if let Some(hard_state) = ready.hs() {
+            log.set_hard_state(*hard_state);
+        }
+        let work = Work {
+            number: ready.number(),
+            term,
+            must_save: ready.must_sync(),
+            snapshot,
+            entries,
+            messages,
+            later,
+            read_states: ready
+                .take_read_states()
+                .into_iter()
+                .filter_map(|state| {
+                    let context: [u8; 8] = state.request_ctx.try_into().ok()?;
+                    Some((u64::from_be_bytes(context), state.index))
+                })
+                .collect(),
+            committed: ready.take_committed_entries(),
+        };
+        self.raw.advance_append_async(ready);
+        Some(work)
+    }
+
+    /// What the rounds up to this one had to save is on disk.
+    pub(super) fn persisted(&mut self, number: u64) {
+        self.raw.on_persist_ready(number);
+    }
+
+    /// The machine's state is that of a snapshot.
+    pub(super) fn skip_to(&mut self, index: u64) {
+        self.raw.advance_apply_to(index);
+    }
+
+    /// Whether entries are on their way to the disk.
+    pub(super) fn is_saving(&self) -> bool {
+        let log = &self.raw.raft.raft_log;
+        log.persisted < log.last_index()
+    }
+
+    /// The hard state that may be written down now, with the newest commit index up to which the
+    /// disk was handed everything. Raft knows of a later one as soon as the message is there that
+    /// brings the entries, or the snapshot: written before those it would commit what the log has
+    /// in their place, or nothing.
+    pub(super) fn hard_state(&self) -> HardState {
+        let (log, mut hard_state) = (&self.raw.raft.raft_log, self.raw.store().hard_state());
+        hard_state.commit = match log.unstable.snapshot {
+            None => log.committed.min(log.unstable.offset - 1),
+            Some(_) => self.state_saved.commit,
+        };
+        hard_state
+    }
+
+    /// Sets the ticks without a leader after which this member campaigns; raft draws them itself,
+    /// by chance, each time its role or term changes. For a simulation, where chance comes from a
+    /// seed: to be called after every step and tick.
+    pub fn set_election_timeout(&mut self, ticks: usize) {
+        self.raw.raft.set_randomized_election_timeout(ticks);
+    }
+
+    /// Index and term of the newest entry, on disk or not.
+    pub fn last_entry(&self) -> (u64, u64) {
+        let log = &self.raw.raft.raft_log;
+        (log.last_index(), log.last_term())
+    }
+}
+
+/// A conf change in either form.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Change {
+    V1(ConfChange),
+    V2(ConfChangeV2),
+}
+
+impl Change {
+    /// Reads the change of a committed entry; `None` for a normal one. Entries were checked when
+    /// they arrived, so an unreadable one counts as a change of nothing.
+    pub fn of(entry: &Entry) -> Option<Change> {
+        match entry.get_entry_type() {
+            EntryType::EntryNormal => None,
+            EntryType::EntryConfChange => {
+                Some(Change::V1(ConfChange::decode(entry.data.clone()).unwrap_or_default()))
+            }
+            EntryType::EntryConfChangeV2 => {
+                Some(Change::V2(ConfChangeV2::decode(entry.data.clone()).unwrap_or_default()))
+            }
+        }
+    }
+
+    /// The same change as raft sees it when membership has rejected it.
+    pub fn rejected() -> Change {
+        Change::V1(ConfChange::default())
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests;

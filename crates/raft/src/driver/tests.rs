@@ -1,0 +1,450 @@
+//! Tests of the driver: members whose mail is carried by hand.
+
+use super::*;
+use crate::bootstrap::bootstrap;
+use crate::ready::{Turn, World};
+use raft::Storage as _;
+use rusd_cluster::members::{Member, Members};
+use rusd_pb::raftpb::{ConfChangeType, SnapshotMetadata};
+
+pub(crate) struct NoArchive;
+impl Archive for NoArchive {
+    fn entries(&self, _: u64, _: u64, _: u64) -> Result<Vec<Entry>, String> {
+        Err("nothing archived".to_owned())
+    }
+}
+
+pub(crate) fn node(id: u64, count: u64) -> Driver<NoArchive> {
+    let members: Vec<Member> = (1..=count)
+        .map(|id| Member { id, peer_urls: vec![format!("http://{id}:1")], ..Member::default() })
+        .collect();
+    let (hard_state, entries) = bootstrap(&members);
+    let mut table = Members::default();
+    for entry in &entries {
+        let Some(Change::V1(change)) = Change::of(entry) else { panic!("a conf change") };
+        table.apply(&change).unwrap();
+    }
+    let start = LogStart {
+        hard_state,
+        conf_state: table.conf_state(),
+        floor: 0,
+        last_index: entries.len() as u64,
+        term_runs: vec![(1, 1)],
+        tail: entries,
+    };
+    let settings =
+        Settings { member: MemberId(id), election_ticks: 10, pre_vote: true, applied: count };
+    Driver::new(settings, start, NoArchive, &slog::Logger::root(slog::Discard, slog::o!())).unwrap()
+}
+
+/// A disk that is quick, or that does not finish, and the mail of one node.
+#[derive(Default)]
+pub(crate) struct Outside {
+    pub(crate) mail: Vec<Message>,
+    pub(crate) stalls: bool,
+    pub(crate) saved: Vec<u64>,
+    /// The newest commit index that was written down.
+    committed: u64,
+}
+
+impl World for Outside {
+    fn send(&mut self, messages: Vec<Message>) {
+        self.mail.extend(messages);
+    }
+
+    fn save_snapshot(&mut self, _: &Snapshot) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn save(&mut self, n: u64, state: Option<&HardState>, _: &[Entry]) -> Result<bool, String> {
+        self.saved.push(n);
+        self.committed = state.map_or(self.committed, |state| state.commit);
+        Ok(!self.stalls)
+    }
+
+    fn sync(&mut self) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+/// Everything that a node has to do, applied at once.
+pub(crate) fn run(node: &mut Driver<NoArchive>, outside: &mut Outside) -> Turn {
+    let mut all = Turn::default();
+    while let Some(turn) = node.turn(outside).unwrap() {
+        turn.committed.iter().for_each(|entry| node.applied(entry.index));
+        all.committed.extend(turn.committed);
+        all.read_states.extend(turn.read_states);
+        all.snapshot = turn.snapshot.or(all.snapshot);
+    }
+    all
+}
+
+fn deliver(nodes: &mut [Driver<NoArchive>], mail: Vec<Message>) {
+    for message in mail {
+        nodes[(message.to - 1) as usize].step(message).unwrap();
+    }
+}
+
+/// Delivers what the nodes say until nobody says anything; `lose` ends a message's way. What each
+/// applied, and the snapshots that were installed.
+fn talk(
+    nodes: &mut [Driver<NoArchive>],
+    lose: impl Fn(&Message) -> bool,
+) -> (Vec<Vec<Entry>>, Vec<Snapshot>) {
+    let (mut applied, mut snapshots) = (vec![Vec::new(); nodes.len()], Vec::new());
+    for _ in 0..100 {
+        let mut outside = Outside::default();
+        for (node, applied) in nodes.iter_mut().zip(&mut applied) {
+            let turn = run(node, &mut outside);
+            applied.extend(turn.committed);
+            snapshots.extend(turn.snapshot);
+        }
+        outside.mail.retain(|message| !lose(message));
+        if outside.mail.is_empty() {
+            return (applied, snapshots);
+        }
+        deliver(nodes, outside.mail);
+    }
+    panic!("no rest after 100 rounds");
+}
+
+/// Runs every node until nobody has work; returns what each applied.
+fn settle(nodes: &mut [Driver<NoArchive>]) -> Vec<Vec<Entry>> {
+    talk(nodes, |_| false).0
+}
+
+/// So many members, of which the first leads.
+pub(crate) fn led(count: u64) -> Vec<Driver<NoArchive>> {
+    let mut nodes: Vec<_> = (1..=count).map(|id| node(id, count)).collect();
+    nodes[0].campaign().unwrap();
+    settle(&mut nodes);
+    nodes
+}
+
+#[test]
+fn a_single_member_leads_at_term_2_and_commits_after_its_save() {
+    let mut nodes = [node(1, 1)];
+    assert!(nodes[0].is_single_voter());
+    assert!(nodes[0].standing().is_alone);
+    nodes[0].campaign().unwrap();
+    settle(&mut nodes);
+    assert_eq!(nodes[0].standing().term, 2);
+    assert!(nodes[0].standing().is_leader);
+    nodes[0].propose(vec!["a".into(), "b".into()]).unwrap();
+    let mut outside = Outside { stalls: true, ..Outside::default() };
+    assert!(run(&mut nodes[0], &mut outside).committed.is_empty());
+    let [number] = outside.saved[..] else { panic!("{:?}", outside.saved) };
+    nodes[0].saved(number, &mut outside);
+    assert_eq!(run(&mut nodes[0], &mut outside).committed.len(), 2);
+}
+
+#[test]
+fn neither_a_learner_nor_a_voter_leaves_a_member_alone() {
+    for kind in [ConfChangeType::AddLearnerNode, ConfChangeType::AddNode] {
+        let mut nodes = led(1);
+        let mut change = ConfChange { node_id: 2, ..ConfChange::default() };
+        change.set_change_type(kind);
+        nodes[0].apply_conf_change(&Change::V1(change)).unwrap();
+        assert!(!nodes[0].standing().is_alone, "{kind:?}");
+    }
+    assert!(!node(1, 3).standing().is_alone);
+}
+
+#[test]
+fn three_members_replicate_and_a_follower_forwards() {
+    let mut nodes = [node(1, 3), node(2, 3), node(3, 3)];
+    assert!(nodes[1].propose(vec!["early".into()]).is_err());
+    nodes[0].campaign().unwrap();
+    settle(&mut nodes);
+    assert!(nodes[0].standing().is_leader);
+    nodes[1].propose(vec!["x".into()]).unwrap();
+    let applied = settle(&mut nodes);
+    for entries in &applied {
+        assert_eq!(entries.last().unwrap().data, "x");
+    }
+    nodes[2].read_index(7);
+    let mut seen = None;
+    for _ in 0..10 {
+        let mut outside = Outside::default();
+        for node in &mut nodes {
+            seen = seen.or(run(node, &mut outside).read_states.first().copied());
+        }
+        deliver(&mut nodes, outside.mail);
+    }
+    assert_eq!(seen, Some((7, 5)));
+}
+
+#[test]
+fn who_needs_what_the_log_has_released_gets_a_snapshot_and_then_the_log() {
+    let mut nodes = led(3);
+    for n in 0..8 {
+        nodes[0].propose(vec![format!("{n}").into()]).unwrap();
+        talk(&mut nodes, |message| message.to == 3 || message.from == 3);
+    }
+    nodes[0].compact(10);
+    assert_eq!(nodes[0].raw.store().first_index().unwrap(), 11);
+    // The first snapshot is lost, which raft is told; it sends another.
+    let lost = |message: &Message| message.get_msg_type() == MessageType::MsgSnapshot;
+    nodes[0].tick();
+    talk(&mut nodes, lost);
+    nodes[0].tick();
+    assert_eq!(talk(&mut nodes, lost).1, [], "one is on its way");
+    nodes[0].report_snapshot(MemberId(3), false);
+    nodes[0].tick();
+    let (_, installed) = talk(&mut nodes, |_| false);
+    assert_eq!(installed.len(), 1);
+    let metadata = installed[0].get_metadata();
+    assert_eq!((metadata.index, metadata.term), (12, 2));
+    assert_eq!(metadata.get_conf_state().voters, [1, 2, 3]);
+    nodes[0].report_snapshot(MemberId(3), true);
+    nodes[0].propose(vec!["after".into()]).unwrap();
+    talk(&mut nodes, |_| false);
+    assert_eq!(nodes[2].last_entry(), (13, 2));
+    assert_eq!(nodes[2].standing().committed, 13);
+    // It may campaign although the snapshot is not in the machine yet.
+    nodes[0].transfer_leader(MemberId(3));
+    talk(&mut nodes, |_| false);
+    assert!(nodes[2].standing().is_leader);
+}
+
+/// Raft knows of a commit with the message that brings the entries, or the snapshot. Who writes it
+/// down before those, and is killed, has a log that ends before its commit index, or other entries
+/// up to there.
+#[test]
+fn a_commit_index_waits_for_what_it_commits() {
+    let mut nodes = led(3);
+    let (last, term) = nodes[1].last_entry();
+    let entry = |index| Entry { index, term, ..Entry::default() };
+    let from_leader = |kind: MessageType| Message {
+        msg_type: kind as i32,
+        from: 1,
+        to: 2,
+        term,
+        log_term: term,
+        index: last,
+        ..Message::default()
+    };
+    let append = Message {
+        commit: last + 2,
+        entries: vec![entry(last + 1), entry(last + 2)],
+        ..from_leader(MessageType::MsgAppend)
+    };
+    let conf_state = nodes[0].raw.store().initial_state().unwrap().conf_state;
+    let metadata = SnapshotMetadata { conf_state: Some(conf_state), index: last + 50, term };
+    let snapshot = Snapshot { metadata: Some(metadata), ..Snapshot::default() };
+    let install = Message { snapshot: Some(snapshot), ..from_leader(MessageType::MsgSnapshot) };
+    let follower = &mut nodes[1];
+    let mut outside = Outside::default();
+    follower.save_commit(&mut outside).unwrap();
+    for (message, before, after) in [(append, last, last + 2), (install, last + 2, last + 50)] {
+        follower.step(message).unwrap();
+        follower.save_commit(&mut outside).unwrap();
+        follower.secure_commit(&mut outside).unwrap();
+        assert_eq!(outside.committed, before);
+        run(follower, &mut outside);
+        follower.save_commit(&mut outside).unwrap();
+        assert_eq!(outside.committed, after);
+    }
+}
+
+#[test]
+fn leadership_is_handed_over_to_a_voter() {
+    let mut nodes = [node(1, 3), node(2, 3), node(3, 3)];
+    assert!(!nodes[0].takes_proposals());
+    nodes[0].campaign().unwrap();
+    settle(&mut nodes);
+    nodes[0].transfer_leader(MemberId(9));
+    nodes[0].transfer_leader(MemberId(1));
+    nodes[1].transfer_leader(MemberId(1));
+    settle(&mut nodes);
+    assert!(nodes[0].standing().is_leader && nodes[0].takes_proposals());
+    nodes[0].transfer_leader(MemberId(3));
+    assert!(!nodes[0].takes_proposals());
+    assert!(nodes[0].propose(vec!["x".into()]).is_err());
+    settle(&mut nodes);
+    assert!(nodes[2].standing().is_leader && nodes[0].takes_proposals());
+    assert_eq!(nodes[0].standing().leader, MemberId(3));
+    assert_eq!(nodes[0].standing().term, 3);
+}
+
+/// With proposals on their way, at whose commit the crate would panic: in a message, or not
+/// even saved.
+#[test]
+fn a_leader_that_is_removed_goes_on_and_commits_nothing() {
+    for unsaved in [false, true] {
+        let mut nodes = led(3);
+        let change = rusd_cluster::members::remove_change(MemberId(1));
+        nodes[0].propose_change(&change).unwrap();
+        settle(&mut nodes);
+        nodes[0].propose(vec!["x".into()]).unwrap();
+        let mut outside = Outside::default();
+        nodes[0].turn(&mut outside).unwrap();
+        let late = outside.mail;
+        if unsaved {
+            nodes[0].propose(vec!["y".into()]).unwrap();
+        }
+        nodes[0].apply_conf_change(&Change::V1(change.clone())).unwrap();
+        assert_eq!(nodes[0].standing().is_leader, !unsaved);
+        assert!(!nodes[0].takes_proposals() && !nodes[0].can_read_index());
+        let committed = nodes[0].standing().committed;
+        deliver(&mut nodes, late);
+        settle(&mut nodes);
+        assert_eq!(nodes[0].standing().committed, committed);
+    }
+}
+
+/// The crate would answer at once, because the other is the only voter.
+#[test]
+fn a_leader_that_is_removed_from_two_answers_no_read() {
+    let mut nodes = led(2);
+    let change = rusd_cluster::members::remove_change(MemberId(1));
+    nodes[0].propose_change(&change).unwrap();
+    settle(&mut nodes);
+    nodes[0].apply_conf_change(&Change::V1(change)).unwrap();
+    nodes[1].read_index(7);
+    let mut answers = 0;
+    for _ in 0..5 {
+        let mut outside = Outside::default();
+        answers += run(&mut nodes[1], &mut outside).read_states.len();
+        outside.mail.drain(..).for_each(|message| nodes[0].step(message).unwrap());
+        run(&mut nodes[0], &mut outside);
+        outside.mail.drain(..).for_each(|message| nodes[1].step(message).unwrap());
+    }
+    assert_eq!(answers, 0);
+}
+
+/// The disk of one does not finish: it answers heartbeats, and counts for no entry until it
+/// does.
+#[test]
+fn what_a_disk_has_not_finished_is_not_said_and_all_else_is() {
+    let mut nodes = led(3);
+    nodes[0].propose(vec!["x".into()]).unwrap();
+    let mut outside = Outside::default();
+    run(&mut nodes[0], &mut outside);
+    let to_second = |message: &Message| message.to == 2;
+    let sent: Vec<Message> = outside.mail.into_iter().filter(to_second).collect();
+    let mut stalled = Outside { stalls: true, ..Outside::default() };
+    deliver(&mut nodes, sent);
+    run(&mut nodes[1], &mut stalled);
+    assert!(stalled.mail.is_empty(), "{:?}", stalled.mail);
+    nodes[0].tick();
+    let mut outside = Outside::default();
+    run(&mut nodes[0], &mut outside);
+    let sent: Vec<Message> = outside.mail.into_iter().filter(to_second).collect();
+    deliver(&mut nodes, sent);
+    run(&mut nodes[1], &mut stalled);
+    let kinds = |mail: &[Message]| mail.iter().map(Message::get_msg_type).collect::<Vec<_>>();
+    assert_eq!(kinds(&stalled.mail), [MessageType::MsgHeartbeatResponse]);
+    stalled.mail.clear();
+    let number = *stalled.saved.last().unwrap();
+    nodes[1].saved(number, &mut stalled);
+    assert_eq!(kinds(&stalled.mail), [MessageType::MsgAppendResponse]);
+}
+
+#[test]
+fn who_votes_alone_says_nothing_in_a_term_that_is_not_on_disk() {
+    let mut nodes = [node(1, 1)];
+    let learner = Member { id: 2, is_learner: true, ..Member::default() };
+    let change = Change::V1(rusd_cluster::members::add_change(&learner));
+    nodes[0].apply_conf_change(&change).unwrap();
+    nodes[0].campaign().unwrap();
+    let mut outside = Outside { stalls: true, ..Outside::default() };
+    run(&mut nodes[0], &mut outside);
+    assert!(nodes[0].standing().is_leader);
+    nodes[0].tick();
+    run(&mut nodes[0], &mut outside);
+    assert!(outside.mail.is_empty(), "{:?}", outside.mail);
+    let number = *outside.saved.last().unwrap();
+    nodes[0].saved(number, &mut outside);
+    assert!(outside.mail.iter().any(|message| message.get_msg_type() == MessageType::MsgAppend));
+    outside.mail.clear();
+    nodes[0].tick();
+    run(&mut nodes[0], &mut outside);
+    assert!(!outside.mail.is_empty(), "a leader does not wait for its disk");
+}
+
+#[test]
+fn a_transfer_to_a_silent_member_is_given_up() {
+    let mut nodes = led(3);
+    nodes[0].transfer_leader(MemberId(3));
+    for _ in 0..10 {
+        nodes[0].tick();
+        run(&mut nodes[0], &mut Outside::default());
+    }
+    assert!(nodes[0].takes_proposals());
+    nodes[0].propose(vec!["x".into()]).unwrap();
+}
+
+#[test]
+fn a_leader_whose_port_refuses_is_not_waited_for() {
+    let mut nodes = led(3);
+    // A false alarm, while heartbeats come: nothing happens.
+    for _ in 0..30 {
+        nodes.iter_mut().for_each(Driver::tick);
+        settle(&mut nodes);
+        for node in &mut nodes {
+            node.report_refusal(MemberId(1));
+            node.report_refusal(MemberId(2));
+        }
+    }
+    assert!(nodes[0].standing().is_leader && nodes[0].standing().term == 2);
+    // Gone: the next voter leads long before an election timeout of 10 ticks is over.
+    let mut ticks = 0;
+    while !nodes[1].standing().is_leader {
+        ticks += 1;
+        let mut outside = Outside::default();
+        for node in &mut nodes[1..] {
+            node.tick();
+            node.report_refusal(MemberId(1));
+            run(node, &mut outside);
+        }
+        while !outside.mail.is_empty() {
+            for message in std::mem::take(&mut outside.mail) {
+                if message.to != 1 {
+                    nodes[(message.to - 1) as usize].step(message).unwrap();
+                }
+            }
+            nodes[1..].iter_mut().for_each(|node| drop(run(node, &mut outside)));
+        }
+        assert!(ticks < 10);
+    }
+    assert_eq!((ticks, nodes[1].standing().term), (3, 3));
+}
+
+#[test]
+fn a_member_that_is_far_behind_gets_the_log_a_little_at_a_time() {
+    /// Entries so large that each is a message.
+    struct Large;
+    impl Archive for Large {
+        fn entries(&self, index: u64, _: u64, _: u64) -> Result<Vec<Entry>, String> {
+            Ok(vec![Entry { index, term: 1, ..Entry::default() }])
+        }
+    }
+    let mut nodes = [(1, 400), (2, 3)].map(|(id, last_index)| {
+        let start = LogStart {
+            hard_state: HardState { term: 1, vote: 0, commit: last_index },
+            conf_state: ConfState { voters: vec![1, 2], ..ConfState::default() },
+            last_index,
+            term_runs: vec![(1, 1)],
+            ..LogStart::default()
+        };
+        let (member, applied) = (MemberId(id), last_index);
+        let settings = Settings { member, election_ticks: 10, pre_vote: true, applied };
+        Driver::new(settings, start, Large, &slog::Logger::root(slog::Discard, slog::o!())).unwrap()
+    });
+    nodes[0].campaign().unwrap();
+    let mut most = 0;
+    for _ in 0..200 {
+        let mut outside = Outside::default();
+        for node in &mut nodes {
+            while node.turn(&mut outside).unwrap().is_some() {}
+        }
+        let is_old = |message: &&Message| message.entries.iter().any(|entry| entry.term == 1);
+        most = outside.mail.iter().filter(is_old).count().max(most);
+        for message in outside.mail {
+            nodes[message.to as usize - 1].step(message).unwrap();
+        }
+    }
+    assert_eq!(most, limits::RAFT_INFLIGHT_FROM_DISK_MAX);
+    assert_eq!(nodes[1].standing().committed, 401);
+}

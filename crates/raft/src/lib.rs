@@ -1,0 +1,15 @@
+//! Consensus: a driver around the raft crate's `RawNode`, with etcd's settings. It takes messages,
+//! proposals and ticks, and returns what to persist, send and apply.
+//!
+//! It never does I/O or reads a clock, so that the simulation can run it unchanged.
+
+pub mod bootstrap;
+pub mod driver;
+pub mod leader_only;
+pub mod log;
+pub mod node;
+mod persist;
+pub mod reads;
+pub mod ready;
+pub mod snapshot_transfers;
+pub mod validate;

@@ -1,0 +1,316 @@
+//! Tests of the node beside the simulation, which plays it as a member of clusters.
+
+use super::*;
+use crate::driver::tests::{self as by_hand, NoArchive, Outside as Disk, node as driver};
+use rusd_base::clock::{Clock as _, SystemClock};
+
+impl Outside for Disk {
+    fn busy_since(&mut self) -> Option<Instant> {
+        None
+    }
+
+    fn draw(&mut self) -> u64 {
+        1
+    }
+}
+
+/// The only member, which waits for an election.
+fn alone(now: Instant) -> RaftNode<NoArchive, u64, char> {
+    RaftNode::new(driver(1, 1), Gone { proposer: |id| *id == 7, reader: |_| false }, now)
+}
+
+fn proposal(id: u64) -> Proposal<u64> {
+    Proposal { id, data: id.to_string().into(), waiter: Some(id) }
+}
+
+/// Its turns until nothing is left to do, with a store that applies at once.
+fn run(node: &mut RaftNode<NoArchive, u64, char>, now: Instant, disk: &mut Disk) -> Vec<String> {
+    let (mut applied, mut done) = (1, Vec::new());
+    while let Some(deeds) = node.turn(now, applied, disk).unwrap() {
+        for deed in deeds {
+            done.push(match deed {
+                Deed::Stands(_) if node.standing().is_leader => "leads".to_owned(),
+                Deed::Stands(_) => "stands".to_owned(),
+                Deed::Tell(StoreWork::Apply(apply)) => {
+                    applied = apply.entries.last().unwrap().index;
+                    let data: Vec<_> = apply.entries.iter().map(|entry| &entry.data).collect();
+                    format!("apply {data:?} for {:?}", apply.waiters)
+                }
+                Deed::Tell(_) => "snapshot".to_owned(),
+                Deed::ReadAt(index, readers) => format!("{readers:?} read at {index}"),
+                Deed::LeaderChanged(_) | Deed::Dropped(_) => "lost".to_owned(),
+            });
+        }
+    }
+    done.retain(|deed| deed != "leads" && deed != "stands");
+    done
+}
+
+#[test]
+fn who_comes_before_the_election_waits_for_it_and_shares_a_turn() {
+    let (now, mut disk) = (SystemClock.now(), Disk::default());
+    let mut node = alone(now);
+    for id in [5, 6, 7] {
+        assert!(node.propose(proposal(id), 1).is_ok());
+    }
+    node.read_index('r').unwrap();
+    assert!(run(&mut node, now, &mut disk).is_empty(), "nobody leads");
+    node.begin();
+    // Who waits behind 7 has gone.
+    let applies = r#"apply [b"", b"5", b"6"] for [(5, 5), (6, 6)]"#;
+    assert_eq!(run(&mut node, now, &mut disk), [applies, "['r'] read at 4"]);
+}
+
+#[test]
+fn what_is_too_much_comes_back() {
+    let now = SystemClock.now();
+    let mut node = alone(now);
+    for id in 0..limits::PROPOSALS_PENDING_MAX as u64 {
+        assert!(node.propose(proposal(id), 1).is_ok());
+    }
+    assert_eq!(node.propose(proposal(3), 1).err().and_then(|back| back.waiter), Some(3));
+    node.standing.committed = limits::APPLY_GAP_MAX + 2;
+    node.proposals.clear();
+    assert!(node.propose(proposal(4), 1).is_err(), "the store is too far behind");
+    assert!(node.propose(proposal(4), 2).is_ok());
+}
+
+#[test]
+fn an_idle_member_writes_its_commit_index_down_soon() {
+    let (now, mut disk) = (SystemClock.now(), Disk::default());
+    let mut node = alone(now);
+    node.begin();
+    run(&mut node, now, &mut disk);
+    let saves = disk.saved.len();
+    node.tick(now + COMMIT_WRITE_DELAY / 2, &mut disk).unwrap();
+    assert_eq!(disk.saved.len(), saves);
+    node.tick(now + COMMIT_WRITE_DELAY, &mut disk).unwrap();
+    assert_eq!(disk.saved.len(), saves + 1);
+    node.tick(now + 3 * COMMIT_WRITE_DELAY, &mut disk).unwrap();
+    assert_eq!(disk.saved.len(), saves + 1, "there is nothing new");
+}
+
+/// Whether the leader of three hands over after its disk has stalled for so long, and those of so
+/// many others have as well. It last did so a while ago.
+fn hands_over(stall: Duration, stalled_others: usize, ago: Duration) -> bool {
+    let mut others = by_hand::led(3);
+    let then = SystemClock.now();
+    let gone = Gone { proposer: |_| false, reader: |_| false };
+    let mut node = RaftNode::new(others.remove(0), gone, then);
+    node.handed_over = Some((1, then));
+    let (now, mut disk) = (then + ago, Disk::default());
+    disk.stalls = true;
+    assert!(node.propose(proposal(1), 4).is_ok());
+    run(&mut node, now, &mut disk);
+    for message in std::mem::take(&mut disk.mail) {
+        let (at, mut theirs) = (message.to as usize - 2, Disk::default());
+        theirs.stalls = at < stalled_others;
+        others[at].step(message).unwrap();
+        by_hand::run(&mut others[at], &mut theirs);
+        theirs.mail.into_iter().for_each(|answer| node.step(answer).unwrap());
+    }
+    node.hand_over_if_stalled(now, stall);
+    !node.driver.takes_proposals()
+}
+
+#[test]
+fn a_stalled_leader_hands_over_to_quicker_disks_once_a_minute() {
+    let (stall, minute) = (stalls::STALL_MAX, stalls::HANDOVER_INTERVAL_MIN);
+    assert!(hands_over(stall, 0, minute));
+    assert!(!hands_over(stall / 2, 0, minute));
+    assert!(!hands_over(stall, 0, minute / 2));
+    assert!(!hands_over(stall, 1, minute), "the quick one would get no vote");
+    assert!(!hands_over(stall, 2, minute));
+}
+
+/// The leader of three hands over to the second, and meanwhile gets so many proposals of so many
+/// bytes from `sender`. So many ticks later it hears of the new leader. How many that one commits.
+fn outlive_a_hand_over(sender: usize, count: usize, bytes: usize, ticks: usize) -> usize {
+    let (mut others, now) = (by_hand::led(3), SystemClock.now());
+    let gone: Gone<u64, char> = Gone { proposer: |_| false, reader: |_| false };
+    let (mut node, mut disk) = (RaftNode::new(others.remove(0), gone, now), Disk::default());
+    node.driver.transfer_leader(MemberId(2));
+    (0..count).for_each(|_| others[sender - 2].propose(vec![vec![7; bytes].into()]).unwrap());
+    let mut committed = 0;
+    for _ in 0..50 {
+        committed += by_hand::run(&mut others[0], &mut disk).committed.len();
+        by_hand::run(&mut others[1], &mut disk);
+        while node.turn(now, 4, &mut disk).unwrap().is_some() {}
+        for message in std::mem::take(&mut disk.mail) {
+            if message.to != 1 {
+                others[message.to as usize - 2].step(message).unwrap();
+                continue;
+            }
+            let ends_its_term = message.get_msg_type() == MessageType::MsgRequestVote;
+            node.step(message).unwrap();
+            for _ in 0..if ends_its_term { ticks } else { 0 } {
+                node.tick(now, &mut disk).unwrap();
+            }
+        }
+    }
+    assert!(others[0].standing().is_leader);
+    // One is the new leader's own.
+    committed - 1
+}
+
+#[test]
+fn a_followers_proposals_wait_for_the_end_of_a_hand_over_within_bounds() {
+    assert_eq!(outlive_a_hand_over(3, 5, 10, 0), 5);
+    assert_eq!(outlive_a_hand_over(2, 5, 10, 0), 5, "those of the successor itself");
+    let ticks = forwarded::KEPT_TIMEOUTS_MAX * driver(1, 1).election_ticks();
+    assert_eq!(outlive_a_hand_over(3, 5, 10, ticks), 5);
+    assert_eq!(outlive_a_hand_over(3, 5, 10, ticks + 1), 0);
+    assert_eq!(outlive_a_hand_over(3, 5, forwarded::KEPT_BYTES_MAX / 4, 0), 3);
+}
+
+type TestNode = RaftNode<NoArchive, u64, char>;
+
+/// Three nodes whose mail is delivered at once. The first leads.
+struct Trio {
+    nodes: Vec<TestNode>,
+    /// What each store has applied; `None` for one that keeps up.
+    stuck_at: [Option<u64>; 3],
+    now: Instant,
+}
+
+impl Trio {
+    fn new() -> Trio {
+        let now = SystemClock.now();
+        let node =
+            |driver| RaftNode::new(driver, Gone { proposer: |_| false, reader: |_| false }, now);
+        let nodes = by_hand::led(3).into_iter().map(node).collect();
+        let mut trio = Trio { nodes, stuck_at: [None; 3], now };
+        trio.settle();
+        trio
+    }
+
+    /// Runs until no message is left. Checks that no message has an unpublished commit index.
+    fn settle(&mut self) {
+        loop {
+            let mut mail = Vec::new();
+            for (node, stuck_at) in self.nodes.iter_mut().zip(self.stuck_at) {
+                let (mut disk, mut published) = (Disk::default(), node.standing());
+                let mut applied = stuck_at.unwrap_or(0);
+                while let Some(deeds) = node.turn(self.now, applied, &mut disk).unwrap() {
+                    assert!(disk.mail.iter().all(|message| message.commit <= published.committed));
+                    published = node.standing();
+                    for deed in deeds {
+                        if let (Deed::Tell(StoreWork::Apply(apply)), None) = (deed, stuck_at) {
+                            applied = apply.entries.last().unwrap().index;
+                        }
+                    }
+                }
+                mail.append(&mut disk.mail);
+            }
+            if mail.is_empty() {
+                return;
+            }
+            for message in mail {
+                let _ = self.nodes[message.to as usize - 1].step(message);
+            }
+        }
+    }
+
+    fn tick(&mut self) {
+        for node in &mut self.nodes {
+            node.tick(self.now, &mut Disk::default()).unwrap();
+        }
+        self.settle();
+    }
+
+    fn write(&mut self, at: usize, bytes: usize) {
+        self.nodes[at].driver.propose(vec![vec![7; bytes].into()]).unwrap();
+        self.settle();
+    }
+
+    fn last_index(&self, of: usize) -> u64 {
+        self.nodes[of].driver.last_entry().0
+    }
+}
+
+#[test]
+fn commit_index_is_published_before_it_is_sent() {
+    let mut trio = Trio::new();
+    trio.write(0, 1);
+    assert_eq!(trio.nodes[1].standing().committed, trio.last_index(0));
+}
+
+#[test]
+fn standby_leader_transfers_then_acknowledges_nothing_and_catches_up_later() {
+    let mut trio = Trio::new();
+    for _ in 0..30 {
+        trio.nodes[0].stand_by(&[MemberId(3)]);
+        trio.tick();
+    }
+    assert!(trio.nodes[2].standing().is_leader);
+    assert_eq!(trio.nodes[0].standing().leader, MemberId(0));
+    let (term, before) = (trio.nodes[2].standing().term, trio.last_index(0));
+    trio.write(2, 1);
+    assert_eq!((trio.last_index(0), trio.nodes[2].standing().committed), (before, before + 1));
+    trio.nodes[0].resume();
+    (0..3).for_each(|_| trio.tick());
+    assert_eq!((trio.last_index(0), trio.nodes[0].standing().term), (before + 1, term));
+}
+
+#[test]
+fn follower_stops_taking_appends_while_its_store_is_far_behind() {
+    const ENTRIES: u64 = 12;
+    let mut trio = Trio::new();
+    let start = trio.last_index(1);
+    trio.stuck_at[1] = Some(start);
+    trio.nodes[1].backlog = ApplyBacklog::new(80_000);
+    (0..ENTRIES).for_each(|_| trio.write(0, 10_000));
+    assert!((start + 8..start + 10).contains(&trio.last_index(1)), "{}", trio.last_index(1));
+    trio.nodes[1].applied(start + 8);
+    trio.stuck_at[1] = None;
+    (0..10).for_each(|_| trio.tick());
+    assert_eq!(trio.last_index(1), start + ENTRIES);
+}
+
+fn heartbeat_beyond_the_log(to: &TestNode) -> Message {
+    let (msg_type, term) = (MessageType::MsgHeartbeat as i32, to.standing().term);
+    Message { msg_type, term, from: 1, to: 2, commit: 99, ..Message::default() }
+}
+
+#[test]
+fn lost_log_withholds_votes_and_ends_the_member() {
+    let (mut trio, mut disk) = (Trio::new(), Disk::default());
+    let node = &mut trio.nodes[1];
+    let ended = (1..100).find_map(|tick| {
+        assert_eq!(node.step(heartbeat_beyond_the_log(node)), Err(Refused::CommitBeyondLog));
+        let msg_type = MessageType::MsgRequestVote as i32;
+        let context = Bytes::from_static(b"CampaignTransfer");
+        let vote = Message { msg_type, context, from: 3, to: 2, term: 9, ..Message::default() };
+        node.step(Message { index: 9, log_term: 8, ..vote }).unwrap();
+        while node.turn(trio.now, 0, &mut disk).unwrap().is_some() {}
+        node.tick(trio.now, &mut disk).err().map(|error| (tick, error))
+    });
+    let (ticks, error) = ended.unwrap();
+    assert_eq!(ticks, lost_log::EXIT_TIMEOUTS * node.driver.election_ticks());
+    assert!(error.contains("etcdctl member remove 2"), "{error}");
+    assert_eq!(disk.mail, []);
+}
+
+#[test]
+fn one_stray_heartbeat_does_not_end_the_member() {
+    let mut trio = Trio::new();
+    let stray = heartbeat_beyond_the_log(&trio.nodes[1]);
+    assert!(trio.nodes[1].step(stray).is_err());
+    (0..100).for_each(|_| trio.tick());
+    assert!(trio.nodes[1].lost_log.is_none());
+}
+
+#[test]
+fn held_back_membership_change_expires() {
+    use rusd_cluster::members::remove_change;
+    let mut trio = Trio::new();
+    // Raft never takes the first change, so the second stays held back.
+    for id in [8, 9] {
+        trio.nodes[1].driver.propose_change(&remove_change(MemberId(id))).unwrap();
+        trio.settle();
+    }
+    assert!(trio.nodes[0].forwarded.bytes() > 0);
+    let ticks = forwarded::KEPT_TIMEOUTS_MAX * trio.nodes[0].driver.election_ticks();
+    (0..=ticks).for_each(|_| trio.tick());
+    assert_eq!(trio.nodes[0].forwarded.bytes(), 0);
+}

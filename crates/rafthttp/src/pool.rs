@@ -1,0 +1,160 @@
+//! Questions to peers over connections that are kept for the next question: a lease is renewed
+//! again and again, and a TLS handshake costs more than the rest.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::client::{ANSWER_BYTES_MAX, Connection, dial, read_all, request, timed_out};
+use rusd_base::url::Url;
+use rusd_transport::tls::Connector;
+
+/// Questions that one address is asked at once, each on a connection of its own; others wait. A
+/// thousand clients that renew their leases here must not dial the leader a thousand times.
+const AT_ONCE_MAX: usize = 64;
+/// An unused connection is closed after this long, at the next question to its address.
+const IDLE_TIME: Duration = Duration::from_secs(30);
+
+struct Address {
+    turns: Semaphore,
+    /// The one used last at the end.
+    idle: Mutex<Vec<(Instant, Connection)>>,
+}
+
+pub struct Pool {
+    connector: Connector,
+    /// By URL: those that are in use, or were lately.
+    addresses: Mutex<HashMap<String, Arc<Address>>>,
+}
+
+impl Pool {
+    /// Without connections yet.
+    pub fn new(connector: Connector) -> Pool {
+        Pool { connector, addresses: Mutex::default() }
+    }
+
+    fn address(&self, url: &Url) -> Arc<Address> {
+        let (mut addresses, url) = (self.addresses.lock(), url.to_string());
+        if let Some(address) = addresses.get(&url) {
+            return Arc::clone(address);
+        }
+        // Members come and go, and nobody asks the old ones again.
+        addresses.retain(|_, address| Arc::strong_count(address) > 1 || address.sweep());
+        let (turns, idle) = (Semaphore::new(AT_ONCE_MAX), Mutex::default());
+        Arc::clone(addresses.entry(url).or_insert(Arc::new(Address { turns, idle })))
+    }
+
+    /// Posts `body` to `path` and returns the whole answer; `wait` bounds each of turn, dial, head
+    /// and body. The question may be asked twice, if a kept connection turns out to be closed.
+    pub async fn post(
+        &self,
+        url: &Url,
+        path: &str,
+        content_type: &'static str,
+        body: Bytes,
+        wait: Duration,
+    ) -> io::Result<(StatusCode, Bytes)> {
+        let kind = HeaderValue::from_static(content_type);
+        let headers = HeaderMap::from_iter([(http::header::CONTENT_TYPE, kind)]);
+        self.post_with(url, path, headers, body, wait).await
+    }
+
+    /// The same with headers of the caller's.
+    pub async fn post_with(
+        &self,
+        url: &Url,
+        path: &str,
+        headers: HeaderMap,
+        body: Bytes,
+        wait: Duration,
+    ) -> io::Result<(StatusCode, Bytes)> {
+        let question = || request(Method::POST, url, path, headers.clone(), body.clone());
+        let address = self.address(url);
+        let turn = timeout(wait, address.turns.acquire()).await;
+        let _turn = turn.map_err(|_| timed_out("turn"))?;
+        let mut kept = None;
+        while kept.is_none()
+            && let Some(mut connection) = address.take()
+        {
+            match ask(&mut connection, question()?, wait).await {
+                Ok(answer) => kept = Some((answer, connection)),
+                // The peer is there and silent: others would wait as long.
+                Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error),
+                Err(_) => {}
+            }
+        }
+        let (answer, connection) = match kept {
+            Some(kept) => kept,
+            None => {
+                let mut connection = dial(&self.connector, url, wait).await?;
+                (ask(&mut connection, question()?, wait).await?, connection)
+            }
+        };
+        let status = answer.status();
+        let body = read_all(answer.into_body(), ANSWER_BYTES_MAX, wait).await?;
+        address.keep(connection);
+        Ok((status, body))
+    }
+}
+
+impl Address {
+    fn take(&self) -> Option<Connection> {
+        let mut idle = self.idle.lock();
+        while let Some((_, connection)) = idle.pop() {
+            if !connection.sender.is_closed() {
+                return Some(connection);
+            }
+        }
+        None
+    }
+
+    fn keep(&self, connection: Connection) {
+        self.sweep();
+        self.idle.lock().push((Instant::now(), connection));
+    }
+
+    /// Closes connections that were not used for long. Whether there are others.
+    fn sweep(&self) -> bool {
+        let mut idle = self.idle.lock();
+        idle.retain(|(since, _)| since.elapsed() < IDLE_TIME);
+        !idle.is_empty()
+    }
+}
+
+/// Sends a question and waits for the head of its answer.
+async fn ask(
+    connection: &mut Connection,
+    question: Request<Full<Bytes>>,
+    wait: Duration,
+) -> io::Result<Response<Incoming>> {
+    let answer = async {
+        connection.sender.ready().await?;
+        connection.sender.send_request(question).await
+    };
+    timeout(wait, answer).await.map_err(|_| timed_out("request"))?.map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{plain, tcp};
+
+    #[test]
+    fn addresses_that_nobody_asks_any_more_are_forgotten() {
+        let pool = Pool::new(plain());
+        let _in_use = pool.address(&tcp(([127, 0, 0, 1], 1).into()));
+        for port in 2..9 {
+            pool.address(&tcp(([127, 0, 0, 1], port).into()));
+        }
+        assert_eq!(pool.addresses.lock().len(), 2, "the one in use and the last");
+    }
+}

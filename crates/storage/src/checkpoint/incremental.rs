@@ -1,0 +1,193 @@
+//! A checkpoint that costs what changed: bbolt's file grows by the engine's new rows, gives up
+//! those that a compaction has taken out, and small buckets that are others than before are written
+//! anew.
+
+use super::{CheckpointError, Pace, Result};
+use crate::engine::View;
+use crate::image::ImageError;
+use bytes::Bytes;
+use ring::digest::{Context, SHA256};
+use rusd_bbolt::{GrowError, Grower, Growth, Meta, Pins, Settled, WriteError};
+use rusd_mvcc::BUCKETS;
+use rusd_mvcc::backend::Bucket;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::sync::Arc;
+
+/// The one bucket whose rows never change, but for what compactions take out.
+const GROWING: &[u8] = b"key";
+/// What a row takes in a page beside its key and value (bbolt `page.go`).
+const ELEMENT_BYTES: u64 = 16;
+/// The least that is expected of a growth: the right edge of the tree, the root, the free list, a
+/// meta page.
+const OVERHEAD_BYTES_MIN: u64 = 8 * 4096;
+/// A growth is written and synced in so many parts, within these bounds. A sync of the log waits
+/// for one part; but each part waits for the log as well, so that small ones never catch up.
+const PARTS: u64 = 32;
+const PART_BYTES_MIN: u64 = 256 * 1024;
+const PART_BYTES_MAX: u64 = 32 * 1024 * 1024;
+
+fn part_bytes(growth_bytes: u64) -> u64 {
+    (growth_bytes / PARTS).clamp(PART_BYTES_MIN, PART_BYTES_MAX)
+}
+
+/// What is known of a file that grows.
+#[derive(Debug)]
+pub(super) struct Growing {
+    grower: Grower<Arc<File>>,
+    /// Digests of the small buckets' rows as they are in the file, as far as they are known.
+    written: BTreeMap<&'static str, Bytes>,
+    /// Bytes of the newest growth beside the pages of new rows.
+    overhead: u64,
+}
+
+/// A growth that is on the disk and that no meta page names yet.
+#[derive(Debug)]
+pub(super) struct Grown {
+    settled: Settled<Arc<File>>,
+    written: BTreeMap<&'static str, Bytes>,
+    overhead: u64,
+}
+
+/// The file is written anew if it cannot grow.
+pub(super) enum NotGrown {
+    Unfit(String),
+    /// Neither helps.
+    Error(CheckpointError),
+}
+
+impl From<GrowError> for NotGrown {
+    fn from(error: GrowError) -> NotGrown {
+        match error {
+            GrowError::Io(error) | GrowError::Row(WriteError::Io(error)) => {
+                NotGrown::Error(ImageError::Row(WriteError::Io(error)).into())
+            }
+            GrowError::Row(error) => NotGrown::Error(ImageError::Row(error).into()),
+            GrowError::Stopped => NotGrown::Error(CheckpointError::Stopped),
+            GrowError::Read(_) | GrowError::NotNext { .. } | GrowError::Unfit(_) => {
+                NotGrown::Unfit(error.to_string())
+            }
+        }
+    }
+}
+
+impl From<ImageError> for NotGrown {
+    fn from(error: ImageError) -> NotGrown {
+        NotGrown::Error(error.into())
+    }
+}
+
+impl Growing {
+    /// Reads what growing needs; the whole file if it has no list of what is free.
+    pub(super) fn open(file: &Arc<File>, pins: &Pins) -> std::result::Result<Growing, NotGrown> {
+        let grower = Grower::open_pinned(file.clone(), GROWING, pins.clone())?;
+        Ok(Growing { grower, written: BTreeMap::new(), overhead: OVERHEAD_BYTES_MIN })
+    }
+
+    /// The state that the file has.
+    pub(super) fn meta(&self) -> &Meta {
+        self.grower.meta()
+    }
+
+    /// Bytes of the newest growth that were no new rows.
+    pub(super) fn overhead(&self) -> u64 {
+        self.overhead
+    }
+
+    /// Writes what the view has and the file lacks, without what has gone since.
+    pub(super) fn grow(
+        self,
+        view: &View,
+        expected: u64,
+        pace: Pace<'_>,
+    ) -> std::result::Result<Grown, NotGrown> {
+        let Growing { grower, mut written, .. } = self;
+        let last = grower.last_key().map(<[u8]>::to_vec);
+        let mut growth = grower.begin();
+        if view.removed().next().is_some() {
+            growth.prune(view.removed(), part_bytes(expected), pace)?;
+        }
+        let pruned = growth.bytes();
+        let mut feed = Feed { growth, pace, synced: pruned, expected };
+        let mut rows = 0;
+        for (name, bucket) in BUCKETS {
+            if bucket == Bucket::Key {
+                feed.growth.bucket(GROWING)?;
+                // The key behind the last.
+                let from = last.as_ref().map(|last| [&last[..], &[0]].concat());
+                for row in view.rows_from(bucket, &from.unwrap_or_default()) {
+                    let (key, value) = row.map_err(ImageError::from)?;
+                    rows += ELEMENT_BYTES + (key.len() + value.len()) as u64;
+                    feed.row(&key, &value)?;
+                }
+                continue;
+            }
+            let digest = digest(view, bucket).map_err(NotGrown::Error)?;
+            if written.get(name) == Some(&digest) {
+                continue;
+            }
+            feed.growth.bucket(name.as_bytes())?;
+            for row in view.rows(bucket) {
+                let (key, value) = row.map_err(ImageError::from)?;
+                feed.row(&key, &value)?;
+            }
+            written.insert(name, digest);
+        }
+        let settled = feed.growth.settle()?;
+        // A page may be half empty when rows are large: the next growth does not pay for that.
+        let overhead = settled.bytes().saturating_sub(pruned + 2 * rows).max(OVERHEAD_BYTES_MIN);
+        Ok(Grown { settled, written, overhead })
+    }
+}
+
+impl Grown {
+    pub(super) fn bytes(&self) -> u64 {
+        self.settled.bytes()
+    }
+
+    pub(super) fn meta_page(&self) -> (u64, Vec<u8>) {
+        self.settled.meta_page()
+    }
+
+    /// Makes it the file's state.
+    pub(super) fn commit(self) -> std::result::Result<Growing, GrowError> {
+        let Grown { settled, written, overhead } = self;
+        Ok(Growing { grower: settled.commit()?, written, overhead })
+    }
+}
+
+/// Rows on their way, written and synced in parts.
+struct Feed<'a> {
+    growth: Growth<Arc<File>>,
+    pace: Pace<'a>,
+    synced: u64,
+    /// Too few after a start, when nobody knows.
+    expected: u64,
+}
+
+impl Feed<'_> {
+    fn row(&mut self, key: &[u8], value: &[u8]) -> std::result::Result<(), NotGrown> {
+        self.growth.row(key, value)?;
+        if self.growth.bytes() - self.synced >= part_bytes(self.expected.max(self.synced)) {
+            self.growth.sync()?;
+            self.synced = self.growth.bytes();
+            if !(self.pace)() {
+                return Err(NotGrown::Error(CheckpointError::Stopped));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Tells a bucket's rows from others.
+fn digest(view: &View, bucket: Bucket) -> Result<Bytes> {
+    let mut sum = Context::new(&SHA256);
+    for row in view.rows(bucket) {
+        let (key, value) = row?;
+        for part in [key, value] {
+            sum.update(&(part.len() as u64).to_be_bytes());
+            sum.update(&part);
+        }
+    }
+    Ok(Bytes::copy_from_slice(sum.finish().as_ref()))
+}

@@ -1,0 +1,84 @@
+//! A whole new database file, written under a temporary name.
+
+use super::{CheckpointError, Pace, Result, TEMPORARY};
+use crate::datadir::flock;
+use crate::engine::View;
+use crate::{image, ownership, space};
+use rusd_base::failpoint;
+use rusd_bbolt::{FIRST_PAGE, PAGE_BYTES, Plan};
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Bytes that are written before they are synced: a sync of the log that comes meanwhile waits for
+/// no more than these.
+const CHUNK_BYTES: usize = 128 * 1024;
+/// Mode of the file (etcd v3.5.17 `backend.go` newBackend).
+const FILE_MODE: u32 = 0o600;
+
+/// A complete, synced and locked file. It is removed with this value unless it has been renamed.
+#[derive(Debug)]
+pub(super) struct Replacement {
+    pub(super) file: Arc<File>,
+    pub(super) plan: Plan,
+    _name: TemporaryName,
+}
+
+#[derive(Debug)]
+struct TemporaryName(PathBuf);
+
+impl Drop for TemporaryName {
+    fn drop(&mut self) {
+        // If this fails, the next replacement or start removes the file.
+        let _ = std::fs::remove_file(&self.0);
+    }
+}
+
+impl Replacement {
+    /// Writes the rows of `view` to a file in `dir`. Fails with ENOSPC before the first write if
+    /// `expected` bytes do not fit, and later as soon as the disk has fewer than `margins` left
+    /// (`storage/space.rs`).
+    pub(super) fn write(
+        dir: &Path,
+        view: View,
+        txid: u64,
+        (expected, margins): (u64, u64),
+        pace: Pace<'_>,
+    ) -> Result<Replacement> {
+        let path = dir.join(TEMPORARY);
+        let io = |source| CheckpointError::Io { path: path.clone(), source };
+        let require_space = |bytes: u64| match space::has_room(dir, bytes, margins) {
+            true => Ok(()),
+            false => Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on device")),
+        };
+        match std::fs::remove_file(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(io(error)),
+            _ => {}
+        }
+        require_space(expected).map_err(io)?;
+        let options = &mut OpenOptions::new();
+        let options = options.read(true).write(true).create_new(true).mode(FILE_MODE);
+        let file = options.open(&path).map_err(io)?;
+        let name = TemporaryName(path.clone());
+        ownership::inherit(&file, &path);
+        // IMPORTANT: locked before it gets the name, so that nobody opens it in between.
+        flock(&file, &path).map_err(io::Error::other).map_err(io)?;
+
+        let (mut at, mut stopped) = (FIRST_PAGE * PAGE_BYTES as u64, false);
+        let mut sink = |bytes: &[u8]| -> io::Result<()> {
+            failpoint::io(failpoint::CHECKPOINT_WRITE)?;
+            require_space(bytes.len() as u64)?;
+            file.write_all_at(bytes, at)?;
+            file.sync_data()?;
+            at += bytes.len() as u64;
+            stopped = !pace();
+            if stopped { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
+        };
+        let written = image::write(view, CHUNK_BYTES, &mut sink);
+        let plan = if stopped { return Err(CheckpointError::Stopped) } else { written? };
+        file.write_all_at(&plan.meta_pages(txid), 0).and_then(|()| file.sync_all()).map_err(io)?;
+        Ok(Replacement { file: Arc::new(file), plan, _name: name })
+    }
+}

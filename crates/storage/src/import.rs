@@ -1,0 +1,333 @@
+//! Import: an engine that rests on etcd's database file. Its revisions stay where they are; the few
+//! rows of all other buckets are copied.
+
+use super::engine::{Engine, LastLevel};
+use super::fingerprint;
+use bytes::Bytes;
+use rusd_base::clock::{Clock, SystemClock};
+use rusd_bbolt::{self as bbolt, Db, Direction, Item, Pins};
+use rusd_cluster::members::Member;
+use rusd_cluster::version::STORAGE_VERSION;
+use rusd_mvcc::BUCKETS;
+use rusd_mvcc::backend::{Backend, BackendError, Batch, Bucket, Op};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Bytes of rows that go to the engine at a time.
+const BATCH_BYTES: usize = 1024 * 1024;
+
+/// Row of the raft index that a file has reached.
+const CONSISTENT_INDEX: &[u8] = b"consistent_index";
+
+/// Why a file cannot be imported.
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError {
+    /// It is not what bbolt writes.
+    #[error(transparent)]
+    File(#[from] bbolt::Error),
+    /// Its state cannot be told.
+    #[error(transparent)]
+    Fingerprint(#[from] fingerprint::Error),
+    #[error(transparent)]
+    Engine(#[from] BackendError),
+    /// The system refused.
+    #[error("import: {0}")]
+    Io(#[from] io::Error),
+    /// bbolt wrote it, but not for etcd.
+    #[error("import: {0}")]
+    NotEtcd(String),
+}
+
+/// Whether a file is looked through before it is relied on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trust {
+    /// rusd wrote it last, and has not lost it from sight.
+    Known,
+    /// Anybody may have.
+    Unknown,
+    /// Anybody may have, and [`verify`] has looked it through.
+    Verified,
+}
+
+/// Lets an empty engine rest on the file at `path`, and leaves the file's fingerprint and its
+/// position in the log there with the last of its other rows. Memory is bounded by the engine's
+/// memtables.
+pub fn import(path: &Path, file: &File, trust: Trust, engine: &Engine) -> Result<(), ImportError> {
+    let begun = SystemClock.now();
+    let origin = fingerprint::whole(file)?;
+    let db = Db::open(file)?;
+    let bytes = db.meta().bytes();
+    if trust == Trust::Unknown {
+        verify(file)?;
+    }
+    let mut import = Import { engine, pending: Vec::new(), pending_bytes: 0 };
+    let mut position = Batch { revision: newest_revision(&db)?, ..Batch::default() };
+    for (name, bucket) in BUCKETS.into_iter().filter(|(_, bucket)| *bucket != Bucket::Key) {
+        let Some(found) = db.bucket(name.as_bytes())? else { continue };
+        for item in db.walk(&found, Direction::Forward) {
+            let Item::Row(key, value) = item? else {
+                return Err(ImportError::NotEtcd(format!("bucket {name} holds a bucket")));
+            };
+            let number = |what: &str| {
+                let wrong = || ImportError::NotEtcd(format!("{what} has {} bytes", value.len()));
+                value[..].try_into().map(u64::from_be_bytes).map_err(|_| wrong())
+            };
+            match (bucket, &key[..]) {
+                // The engine writes these itself, with each batch.
+                (Bucket::Meta, key) if key == CONSISTENT_INDEX => {
+                    position.consistent_index = number("consistent_index")?;
+                }
+                (Bucket::Meta, b"term") => position.term = number("term")?,
+                _ => import.row(bucket, key, value),
+            }
+        }
+    }
+    let last_level = LastLevel::of(path, Arc::new(file.try_clone()?), &Pins::default())?;
+    engine.rest_on(last_level)?;
+    engine.submit_origin(Batch { ops: import.pending, ..position.clone() }, origin)?;
+    let took = SystemClock.now().duration_since(begun);
+    let index = position.consistent_index;
+    match trust {
+        Trust::Unknown | Trust::Verified => {
+            tracing::info!(bytes, "consistent-index" = index, ?took, "imported etcd's database");
+        }
+        Trust::Known => {
+            tracing::info!("consistent-index" = index, ?took, "the engine goes on from its file");
+        }
+    }
+    Ok(())
+}
+
+/// Reads every page of a file that is about to be imported.
+pub fn verify(file: &File) -> Result<(), ImportError> {
+    let db = Db::open(file)?;
+    tracing::info!(bytes = db.meta().bytes(), "importing etcd's database: checking it");
+    db.check()?;
+    if db.bucket(b"meta")?.is_none() {
+        return Err(ImportError::NotEtcd("there is no bucket meta".to_owned()));
+    }
+    Ok(())
+}
+
+/// Whether no entry was ever applied to the file. etcd creates such a file before it joins a
+/// cluster, and leaves it if that fails.
+pub fn is_blank(file: &File) -> bool {
+    let has_nothing = || -> Result<bool, ImportError> {
+        Ok(consistent_index(file)? == 0
+            && newest_revision(&Db::open(file)?)? == 0
+            && rows(file, b"members")?.is_empty())
+    };
+    file.metadata().is_ok_and(|found| found.len() == 0) || has_nothing().unwrap_or(false)
+}
+
+/// Checks the file as a whole, as an import does: the raft index that it has reached.
+pub fn check(file: &File) -> Result<u64, ImportError> {
+    let db = Db::open(file)?;
+    db.check()?;
+    for name in ["key", "meta"] {
+        if db.bucket(name.as_bytes())?.is_none() {
+            return Err(ImportError::NotEtcd(format!("there is no bucket {name}")));
+        }
+    }
+    consistent_index(file)
+}
+
+/// That of a file's highest revision key; 0 without any, as in a backup without the store
+/// (`etcdctl backup`).
+fn newest_revision<S: bbolt::Source>(db: &Db<S>) -> Result<i64, ImportError> {
+    let Some(keys) = db.bucket(b"key")? else { return Ok(0) };
+    let Some(last) = db.last_key(&keys)? else { return Ok(0) };
+    let main = last.first_chunk().map(|main| i64::from_be_bytes(*main));
+    let wrong = || format!("a key of {} bytes is no revision", last.len());
+    main.ok_or_else(|| ImportError::NotEtcd(wrong()))
+}
+
+/// The raft index that a file has reached: what its row says, 0 without one.
+pub fn consistent_index(file: &File) -> Result<u64, ImportError> {
+    position(file).map(|(index, _)| index)
+}
+
+/// Index and term of the newest entry that a file has, 0 without such a row.
+pub fn position(file: &File) -> Result<(u64, u64), ImportError> {
+    let (mut index, mut term) = (0, 0);
+    for (key, value) in rows(file, b"meta")? {
+        let number = match &key[..] {
+            key if key == CONSISTENT_INDEX => &mut index,
+            b"term" => &mut term,
+            _ => continue,
+        };
+        let wrong = || ImportError::NotEtcd(format!("{key:?} has {} bytes", value.len()));
+        *number = u64::from_be_bytes(value[..].try_into().map_err(|_| wrong())?);
+    }
+    Ok((index, term))
+}
+
+/// The version of etcd that has written a file, such as `3.6.0`; none before 3.6 (etcd v3.6.17
+/// `storage/schema/schema.go`).
+pub fn storage_version(file: &File) -> Result<Option<String>, ImportError> {
+    let row = rows(file, b"meta")?.into_iter().find(|(key, _)| key == STORAGE_VERSION);
+    Ok(row.map(|(_, value)| String::from_utf8_lossy(&value).into_owned()))
+}
+
+/// The members as a file has them, by id.
+pub fn members(file: &File) -> Result<BTreeMap<u64, Member>, ImportError> {
+    let rows = rows(file, b"members")?.into_iter().map(|(key, row)| {
+        let member = serde_json::from_slice::<Member>(&row);
+        let member = member.map_err(|e| ImportError::NotEtcd(format!("member {key:?}: {e}")))?;
+        Ok((member.id, member))
+    });
+    rows.collect()
+}
+
+/// The rows of a bucket that is known to be small; none if it is not there.
+pub fn rows(file: &File, bucket: &[u8]) -> Result<Vec<(Bytes, Bytes)>, ImportError> {
+    let db = Db::open(file)?;
+    let Some(bucket) = db.bucket(bucket)? else { return Ok(Vec::new()) };
+    let mut rows = Vec::new();
+    for item in db.walk(&bucket, Direction::Forward) {
+        if let Item::Row(key, value) = item? {
+            rows.push((key, value));
+        }
+    }
+    Ok(rows)
+}
+
+struct Import<'a> {
+    engine: &'a Engine,
+    pending: Vec<Op>,
+    pending_bytes: usize,
+}
+
+impl Import<'_> {
+    fn row(&mut self, bucket: Bucket, key: Bytes, value: Bytes) {
+        self.pending_bytes += key.len() + value.len();
+        let op: Op = (bucket, key, Some(value));
+        self.pending.push(op);
+        if self.pending_bytes >= BATCH_BYTES {
+            self.pending_bytes = 0;
+            // It brings the engine nowhere: that is for the last batch.
+            let ops = std::mem::take(&mut self.pending);
+            self.engine.submit(Batch { ops, ..Batch::default() });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wal::Metadata;
+    use rusd_bbolt::testing::{self, Rows};
+    use rusd_mvcc::backend::RowReader as _;
+    use std::ops::ControlFlow;
+    use std::os::unix::fs::FileExt;
+    use std::path::Path;
+
+    fn import(file: &File, engine: &Engine) -> Result<(), ImportError> {
+        super::import(Path::new("db"), file, Trust::Unknown, engine)
+    }
+
+    fn engine(dir: &Path) -> Engine {
+        let id = Metadata { node_id: 7, cluster_id: 9 };
+        Engine::open(dir, id, Box::new(|reason| panic!("{reason}"))).unwrap().engine
+    }
+
+    fn file(path: &Path, buckets: &[(&str, Rows)]) -> File {
+        std::fs::write(path, testing::file(1, buckets)).unwrap();
+        File::options().read(true).write(true).open(path).unwrap()
+    }
+
+    fn keys(count: u64) -> Rows {
+        let key = |n: u64| [&n.to_be_bytes()[..], b"_", &[0; 8]].concat();
+        (2..2 + count).map(|n| (key(n), vec![n as u8; 700])).collect()
+    }
+
+    fn meta() -> Rows {
+        let row = |key: &str, n: u64| (key.as_bytes().to_vec(), n.to_be_bytes().to_vec());
+        vec![row("consistent_index", 44), row("term", 3)]
+    }
+
+    fn count(engine: &Engine, bucket: Bucket) -> usize {
+        let mut rows = 0;
+        let visit = &mut |_: &[u8], _: &Bytes| {
+            rows += 1;
+            ControlFlow::Continue(())
+        };
+        engine.scan(bucket, b"", None, visit).unwrap();
+        rows
+    }
+
+    #[test]
+    fn an_import_brings_rows_position_and_fingerprint() {
+        let tmp = tempfile::tempdir().unwrap();
+        let lease = vec![(vec![0; 8], vec![1])];
+        let buckets = [("key", keys(9_000)), ("lease", lease), ("meta", meta()), ("other", vec![])];
+        let db = file(&tmp.path().join("db"), &buckets);
+        let dir = tmp.path().join("fjall");
+        let filled = engine(&dir);
+        assert_eq!(filled.origin(), None);
+        import(&db, &filled).unwrap();
+        assert_eq!((filled.position(), filled.revision()), ((44, 3), 9_001));
+        filled.close().unwrap();
+        drop(filled);
+        let filled = engine(&dir);
+        assert_eq!((filled.position(), filled.revision()), ((44, 3), 9_001));
+        assert!(filled.lacks(None) && count(&filled, Bucket::Key) == 0);
+        let same = Arc::new(db.try_clone().unwrap());
+        let last_level = LastLevel::of(Path::new("db"), same, &Pins::default()).unwrap();
+        assert!(!filled.lacks(Some(&last_level)));
+        filled.rest_on(last_level).unwrap();
+        let rows = [Bucket::Key, Bucket::Lease, Bucket::Meta].map(|bucket| count(&filled, bucket));
+        assert_eq!(rows, [9_000, 1, 2]);
+        let origin = fingerprint::whole(&db).unwrap();
+        assert_eq!(filled.origin(), Some(origin.clone()));
+        let same = File::open(tmp.path().join("db")).unwrap();
+        assert_eq!(fingerprint::whole(&same).unwrap(), origin);
+        // As after one transaction more.
+        db.write_all_at(&7u64.to_le_bytes(), 4096 + 16 + 48).unwrap();
+        assert_ne!(fingerprint::whole(&db).unwrap(), origin);
+    }
+
+    #[test]
+    fn a_backup_without_the_store_is_empty() {
+        let tmp = tempfile::tempdir().unwrap();
+        let db = file(&tmp.path().join("db"), &[("members", vec![]), ("meta", meta())]);
+        let filled = engine(&tmp.path().join("fjall"));
+        import(&db, &filled).unwrap();
+        assert_eq!((filled.position(), filled.revision()), ((44, 3), 0));
+    }
+
+    #[test]
+    fn what_is_not_etcds_is_refused_and_leaves_no_fingerprint() {
+        let tmp = tempfile::tempdir().unwrap();
+        let short = vec![(b"consistent_index".to_vec(), vec![1])];
+        let odd = vec![(b"odd".to_vec(), vec![1])];
+        let cases = [
+            (vec![("key", keys(5))], "no bucket meta"),
+            (vec![("key", keys(5)), ("meta", short)], "consistent_index has 1 bytes"),
+            (vec![("key", odd), ("meta", meta())], "no revision"),
+        ];
+        for (i, (buckets, reason)) in cases.into_iter().enumerate() {
+            let db = file(&tmp.path().join(format!("db{i}")), &buckets);
+            let filled = engine(&tmp.path().join(format!("fjall{i}")));
+            let error = import(&db, &filled).unwrap_err().to_string();
+            assert!(error.contains(reason), "{error}");
+            filled.flush().unwrap();
+            assert_eq!((filled.origin(), filled.position()), (None, (0, 0)));
+        }
+    }
+
+    #[test]
+    fn a_damaged_file_is_refused_before_anything_is_copied() {
+        let tmp = tempfile::tempdir().unwrap();
+        let db = file(&tmp.path().join("db"), &[("key", keys(9_000)), ("meta", meta())]);
+        let pages = db.metadata().unwrap().len() / 4096;
+        db.write_all_at(&[0xff; 30], (pages / 2) * 4096 + 8).unwrap();
+        let filled = engine(&tmp.path().join("fjall"));
+        let error = import(&db, &filled).unwrap_err().to_string();
+        assert!(error.starts_with(&format!("bbolt: page {}: ", pages / 2)), "{error}");
+        assert_eq!(count(&filled, Bucket::Key), 0);
+    }
+}

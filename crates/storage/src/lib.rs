@@ -1,0 +1,34 @@
+//! A member's data directory: etcd's write-ahead log (WAL), the fjall engine, and checkpoints into
+//! etcd's database file. Calls block. It never uses async code or the network.
+//!
+//! # What counts after a crash
+//! * The log. A write is answered when it is synced there, on a quorum and on this member.
+//! * etcd's database file is never written ahead of what the log durably commits, nor left behind
+//!   the newest snapshot that the log records. An error while it is written costs nothing but its
+//!   being late. `startup.rs` decides about files that a copy or a restore has put together.
+//! * The engine is a cache of the two. Damage, a missing table or another member's identity has it
+//!   removed and made again, loudly. That is possible since a segment of the log is let go of only
+//!   when the file and a `.snap` that cover it are durable.
+//! * Damage in the log or in the file is found by checksums and named with its place, and a start
+//!   that meets it ends, unless it is the file's and there are members to take a store from. Only a
+//!   torn tail of the log's last segment is cut off, and only if it was never synced.
+
+pub mod check;
+pub mod checkpoint;
+pub mod datadir;
+pub mod engine;
+pub mod file_times;
+pub mod fingerprint;
+#[cfg(test)]
+mod fuzz;
+pub mod image;
+pub mod import;
+pub mod initial_state;
+pub mod markers;
+pub mod ownership;
+pub mod pairing;
+pub mod quarantine;
+pub mod snap;
+pub mod space;
+pub mod startup;
+pub mod wal;

@@ -1,0 +1,119 @@
+//! Small files in `member` that record what no checksum would tell a start about the store.
+
+use super::datadir::newest_engine;
+use super::file_times::FileTimes;
+use super::quarantine::unless_missing;
+use super::{checkpoint, fingerprint};
+use rusd_base::ids::MemberId;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+/// Precedes the digests of the database's two meta pages in the marker of a wrong store.
+const DATABASE_LINE: &str = "\ndatabase: ";
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
+}
+
+fn write_durably(path: &Path, text: &str) -> io::Result<()> {
+    fs::write(path, text)?;
+    File::open(path)?.sync_all()?;
+    sync_parent(path)
+}
+
+fn remove_durably(path: &Path) -> io::Result<()> {
+    unless_missing(fs::remove_file(path))?;
+    sync_parent(path)
+}
+
+/// `member/rusd.outvoted`: the store is wrong. It holds only for the database that it was written
+/// for, and not for a backup that was put in its place.
+#[derive(Clone, Debug)]
+pub struct Outvoted {
+    member: PathBuf,
+}
+
+impl Outvoted {
+    pub fn of(member: PathBuf) -> Outvoted {
+        Outvoted { member }
+    }
+
+    pub fn path(&self) -> PathBuf {
+        self.member.join("rusd.outvoted")
+    }
+
+    fn database(&self) -> Option<(File, [String; 2])> {
+        let file = File::open(self.member.join("snap/db")).ok()?;
+        let digests = fingerprint::meta_pages(&file).ok()?;
+        Some((file, digests))
+    }
+
+    /// The reason, if there is a marker that describes the database which is there.
+    pub fn read(&self) -> Option<String> {
+        let text = match fs::read(self.path()) {
+            Ok(text) => String::from_utf8_lossy(&text).into_owned(),
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => error.to_string(),
+            Err(_) => return None,
+        };
+        let (reason, noted) = text.rsplit_once(DATABASE_LINE).unwrap_or((&text, ""));
+        let holds = match self.database() {
+            None => true,
+            Some((file, _)) if noted.is_empty() => !self.predates(&file),
+            // A checkpoint that was under way may have changed one of the two.
+            Some((_, digests)) => digests.iter().any(|digest| noted.contains(digest)),
+        };
+        holds.then(|| reason.to_owned())
+    }
+
+    /// For a marker without digests, as older versions wrote it: whether another program has
+    /// written the database since.
+    fn predates(&self, database: &File) -> bool {
+        let (Ok(marker), Ok(file)) = (fs::metadata(self.path()), database.metadata()) else {
+            return false;
+        };
+        let (marker, file) = (FileTimes::of(&marker), FileTimes::of(&file));
+        let is_own_write = file.was_last_written()
+            && checkpoint::is_known_to(&newest_engine(&self.member), database);
+        marker.was_last_written() && file.changed > marker.changed && !is_own_write
+    }
+
+    /// Leaves it, durably.
+    pub fn write(&self, reason: &str) -> io::Result<()> {
+        let line = self.database().map(|(_, [a, b])| format!("{DATABASE_LINE}{a} {b}\n"));
+        write_durably(&self.path(), &format!("{reason}{}", line.unwrap_or_default()))
+    }
+
+    /// Takes it away, durably, if it is there.
+    pub fn remove(&self) -> io::Result<()> {
+        remove_durably(&self.path())
+    }
+}
+
+/// `member/rusd.unverified`: the store is a copy of another member's, and has not been compared
+/// with a third one yet. It holds the donor's ID in hexadecimal. A stale one costs one comparison.
+#[derive(Clone, Debug)]
+pub struct UnverifiedMarker {
+    path: PathBuf,
+}
+
+impl UnverifiedMarker {
+    pub fn of(member: &Path) -> UnverifiedMarker {
+        UnverifiedMarker { path: member.join("rusd.unverified") }
+    }
+
+    /// The donor, if there is a marker.
+    pub fn read(&self) -> Option<MemberId> {
+        u64::from_str_radix(fs::read_to_string(&self.path).ok()?.trim(), 16).ok().map(MemberId)
+    }
+
+    /// Leaves it, durably.
+    pub fn write(&self, donor: MemberId) -> io::Result<()> {
+        write_durably(&self.path, &format!("{donor}\n"))
+    }
+
+    /// Takes it away, durably, if it is there.
+    pub fn remove(&self) -> io::Result<()> {
+        remove_durably(&self.path)
+    }
+}

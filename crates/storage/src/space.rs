@@ -1,0 +1,42 @@
+//! Whether a file system has room.
+
+use rusd_base::failpoint;
+use rustix::fs::{FallocateFlags, Mode, OFlags};
+use std::path::Path;
+
+/// Bytes that the engine leaves free, for the merges that follow a new table.
+const MARGIN_BYTES: u64 = 8 * 1024 * 1024;
+/// Of a small file system a margin is no more than this part.
+const MARGIN_PART: u64 = 32;
+
+/// The reserve, in margins (32 MiB): with less free space a disk counts as full.
+pub const RESERVE_MARGINS: u64 = 4;
+/// Margins that a temporary file leaves free, so that it does not make the disk count as full.
+pub const TEMPORARY_FILE_MARGINS: u64 = 5;
+/// Margins with which a full disk counts as having space again.
+pub const RESUME_MARGINS: u64 = 6;
+
+/// Whether so many bytes can be written in `dir`, and so many margins are left then. Yes, if the
+/// system does not tell.
+pub fn has_room(dir: &Path, bytes: u64, margins: u64) -> bool {
+    if failpoint::io(failpoint::DISK_ROOM).is_err() {
+        return false;
+    }
+    let Some(found) = rustix::fs::statvfs(dir).ok().filter(|found| found.f_blocks > 0) else {
+        return true;
+    };
+    let in_bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
+    let margin = MARGIN_BYTES.min(in_bytes(found.f_blocks) / MARGIN_PART);
+    let wanted = bytes.saturating_add(margins * margin);
+    // Some of what is free is kept for some users, as a rule for root.
+    in_bytes(found.f_bavail) >= wanted || in_bytes(found.f_bfree) >= wanted && gets(dir, wanted)
+}
+
+/// Tries it out, with a file that has no name.
+fn gets(dir: &Path, bytes: u64) -> bool {
+    // Who may not have the rest would take all that others have, for a moment.
+    rustix::process::geteuid().is_root()
+        && rustix::fs::open(dir, OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())
+            .and_then(|file| rustix::fs::fallocate(file, FallocateFlags::empty(), 0, bytes))
+            .is_ok()
+}

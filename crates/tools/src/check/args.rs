@@ -1,0 +1,56 @@
+//! The options of `rusd check`.
+
+use crate::etcdctl_flags::{self, ConnectionArgs};
+use crate::pflag::Stop;
+use argh::FromArgs;
+use rusd_base::release::Release;
+use rusd_client::ConnectOptions;
+use std::path::PathBuf;
+
+/// Exit code of a check that could not be done.
+pub const UNCHECKED: i32 = 3;
+
+/// Check a stopped member's data directory, a snapshot file, or a running cluster.
+#[derive(FromArgs)]
+#[argh(
+    help_triggers("-h", "--help", "help"),
+    note = "Exit codes for a data directory or a file: 0 sound, 1 repairable at the next start,
+2 damaged. With --to: 0 ready, 1 something must be done first. For a cluster (--endpoints):
+0 sound, 1 needs care soon, 2 needs care now. Always 3 if the check could not be done."
+)]
+struct CheckArgs {
+    /// check whether this version of etcd, such as 3.7, can start on the data
+    #[argh(option, from_str_fn(release_named))]
+    to: Option<Release>,
+    /// the WAL directory, if it is not member/wal in the data directory
+    #[argh(option)]
+    wal_dir: Option<PathBuf>,
+    /// a data directory or a snapshot file
+    #[argh(positional)]
+    path: Option<PathBuf>,
+}
+
+/// What `rusd check` is to inspect.
+pub(crate) enum CheckTarget {
+    Files { dir: PathBuf, wal_dir: Option<PathBuf>, to: Option<Release> },
+    Cluster(ConnectOptions),
+}
+
+fn release_named(text: &str) -> Result<Release, String> {
+    Release::parse(text)
+}
+
+/// Parses the arguments after `check`.
+pub(crate) fn parse(words: &[String], env: &[(String, String)]) -> Result<CheckTarget, Stop> {
+    let (CheckArgs { to, wal_dir, path }, connection): (_, ConnectionArgs<'_>) =
+        etcdctl_flags::parse_with("check", words, env)?;
+    match path {
+        Some(dir) if !connection.has_endpoints_flag() => {
+            Ok(CheckTarget::Files { dir, wal_dir, to })
+        }
+        None if connection.has_endpoints() && to.is_none() && wal_dir.is_none() => {
+            connection.options().map(CheckTarget::Cluster)
+        }
+        _ => Err(Stop::Refused("rusd check takes either a data dir or --endpoints\n".to_owned())),
+    }
+}

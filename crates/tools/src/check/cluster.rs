@@ -1,0 +1,36 @@
+//! `rusd check --endpoints`: asks all members of a cluster, rusd or etcd, and says what is wrong
+//! and what comes next. It changes nothing.
+
+mod findings;
+mod survey;
+
+use crate::check::args::UNCHECKED;
+use findings::{Finding, Urgency};
+use rusd_client::ConnectOptions;
+use std::io::{Write as _, stdout};
+
+/// Prints a line for each finding, and a verdict; the exit code.
+pub fn run(access: &ConnectOptions) -> i32 {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let survey = runtime
+        .map_err(|error| error.to_string())
+        .and_then(|runtime| runtime.block_on(survey::take(access)));
+    let (text, code) = match survey {
+        Ok(survey) => report(&findings::of(&survey)),
+        Err(error) => (format!("verdict: unknown: {error}"), UNCHECKED),
+    };
+    // Who does not read on has the exit code.
+    let _ = writeln!(stdout(), "{text}");
+    code
+}
+
+fn report(findings: &[Finding]) -> (String, i32) {
+    let lines = findings.iter().map(|(urgency, text)| format!("{:<8} {text}\n", urgency.word()));
+    let (verdict, code) = match findings.iter().map(|(urgency, _)| urgency).max() {
+        None | Some(Urgency::Fine) => ("sound", 0),
+        Some(Urgency::Unknown) => ("sound, as far as it could be seen", 0),
+        Some(Urgency::Soon) => ("needs care soon", 1),
+        Some(Urgency::Now) => ("needs care now", 2),
+    };
+    (format!("{}verdict: {verdict}", lines.collect::<String>()), code)
+}

@@ -1,0 +1,346 @@
+//! `rusd check --to 3.7`: what would go wrong if members of another etcd, newer or older, went on
+//! with what a member has stored. It reads the log, the newest `.snap` file and etcd's database
+//! file as such a member would, and writes nothing.
+//!
+//! A line says `ok` or `first`, what was found, and what to do about it.
+
+use crate::check::args::UNCHECKED;
+use rusd_base::release::Release;
+use rusd_bbolt::Db;
+use rusd_cluster::members::{Member, Members, Subject, subject};
+use rusd_cluster::state::Cluster;
+use rusd_cluster::v2::Time;
+use rusd_cluster::version::{self, Version};
+use rusd_pb::raftpb::Entry;
+use rusd_raft::driver::Change;
+use rusd_state::apply::{Payload, payload};
+use rusd_storage::import::{self, ImportError};
+use rusd_storage::initial_state::Beginning;
+use rusd_storage::snap;
+use rusd_storage::wal::{WalError, inspect};
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{Write as _, stdout};
+use std::path::Path;
+
+/// The quota of a member that is given none, in bytes.
+const QUOTA_BYTES: u64 = rusd_state::apply::QUOTA_BYTES_DEFAULT;
+/// The first version that takes its members from the database, and looks at who has written that.
+const FROM_THE_DATABASE: Version = Version { major: 3, minor: 6 };
+/// The first version that starts with no entry of the v2 store behind the newest snapshot, before
+/// its fourth patch.
+const WITHOUT_V2: Version = Version { major: 3, minor: 7 };
+
+/// What a member has stored, as far as a newer one may stumble over it.
+#[derive(Default)]
+struct Stored {
+    /// After the last committed entry. `None` in a snapshot file, which has no members.
+    cluster: Option<Cluster>,
+    /// Members by the entries that the database has, and by its own rows.
+    members: Members,
+    rows: BTreeMap<u64, Member>,
+    /// Indexes of the newest entries behind the newest snapshot that are of the v2 store: one that
+    /// publishes a member or the version, and any other.
+    published: Option<u64>,
+    of_keys: Option<u64>,
+    /// The version that has written the database, if it says so.
+    storage: Option<Version>,
+    database_bytes: u64,
+}
+
+/// Checks a data directory or a snapshot file, prints what has to be done first; the exit code.
+pub fn run(path: &Path, wal: Option<&Path>, to: &Release) -> i32 {
+    let stored = if path.is_dir() { of_directory(path, wal) } else { of_file(path) };
+    let (lines, code) = match (stored, Version::parse(to.name())) {
+        (Ok(stored), Some(to)) => report(&stored, to),
+        (Err(error), _) => (vec![format!("verdict: unknown: {error}")], UNCHECKED),
+        (_, None) => unreachable!("three numbers"),
+    };
+    // Who does not read on has the exit code.
+    let _ = stdout()
+        .write_all(lines.iter().map(|line| format!("{line}\n")).collect::<String>().as_bytes());
+    code
+}
+
+fn report(stored: &Stored, to: Version) -> (Vec<String>, i32) {
+    let obstacles = obstacles(stored, to);
+    let mut lines = vec![format!("ok       {}", way(stored, to))];
+    lines.extend(obstacles.iter().map(|(what, first)| format!("first    {what}: {first}")));
+    let (verdict, code) = match obstacles.is_empty() {
+        true => ("nothing is in the way", 0),
+        false => ("something has to be done first", 1),
+    };
+    lines.push(format!("verdict: {verdict}"));
+    (lines, code)
+}
+
+/// The versions to go through.
+fn way(stored: &Stored, to: Version) -> String {
+    let Some(cluster) = &stored.cluster else {
+        return "a snapshot is restored by the etcdutl of the version that is to run".to_owned();
+    };
+    let from = version::stored(cluster.members().version());
+    let minors: Vec<u64> = match from.minor <= to.minor {
+        true => (from.minor..=to.minor).collect(),
+        false => (to.minor..=from.minor).rev().collect(),
+    };
+    let steps: Vec<String> = minors.iter().map(|minor| format!("{}.{minor}", to.major)).collect();
+    let steps = steps.join(" to ");
+    match from.cmp(&to) {
+        Ordering::Equal => format!("the cluster is at {steps}"),
+        Ordering::Less => format!(
+            "all members go from {steps}, one version after the other; the way back is the same, \
+             with `etcdctl downgrade enable` before each step"
+        ),
+        Ordering::Greater => format!("all members go from {steps}, one version after the other"),
+    }
+}
+
+/// What is in the way, and what to do about it.
+fn obstacles(stored: &Stored, to: Version) -> Vec<(String, String)> {
+    let mut found = Vec::new();
+    found.extend(newer_data(stored, to));
+    // Those before read the members from the `.snap` files, and take the v2 API as it is.
+    if to >= FROM_THE_DATABASE {
+        of_v2(stored, to, &mut found);
+        of_members(stored, &mut found);
+    }
+    if stored.database_bytes >= QUOTA_BYTES {
+        found.push((
+            format!(
+                "the database has {} MiB, more than a member takes that is not told",
+                stored.database_bytes >> 20
+            ),
+            "give the new members --quota-backend-bytes, too".to_owned(),
+        ));
+    }
+    found
+}
+
+/// On the way down: the cluster has to go first, then what each member has written.
+fn newer_data(stored: &Stored, to: Version) -> Option<(String, String)> {
+    const READY: &str = "until each member's log says that the server is ready to downgrade";
+    let cluster = stored.cluster.as_ref().map(|cluster| cluster.members().version());
+    if let Some(cluster) = cluster.map(version::stored).filter(|cluster| *cluster > to) {
+        let below = Version { minor: cluster.minor - 1, ..cluster };
+        return Some((
+            format!("the cluster is at {cluster}, in which no older member starts"),
+            format!("while it runs, `etcdctl downgrade enable {below}`, and wait {READY}"),
+        ));
+    }
+    let storage = stored.storage.filter(|storage| *storage > to && to >= FROM_THE_DATABASE)?;
+    let Version { major, minor } = storage;
+    let below = Version { minor: minor - 1, ..storage };
+    let ready = match stored.cluster {
+        Some(_) => format!("let it run as {major}.{minor} {READY}"),
+        None => format!(
+            "restore it for {major}.{minor}, `etcdctl downgrade enable {below}`, and wait {READY}"
+        ),
+    };
+    Some((format!("the data are those of {storage}, with which no older member starts"), ready))
+}
+
+fn of_v2(stored: &Stored, to: Version, found: &mut Vec<(String, String)>) {
+    let mut find = |what: String, first: &str| found.push((what, first.to_owned()));
+    if stored.cluster.as_ref().is_some_and(Cluster::has_v2_keys) {
+        find(
+            "there are keys or users of the v2 API, with which etcd 3.6 does not start".to_owned(),
+            "delete them, or start it with --v2-deprecation=write-only-skip-check",
+        );
+    }
+    const A_MINUTE: &str = "let rusd run on it for a minute, which writes a snapshot";
+    if let Some(index) = stored.of_keys {
+        find(format!("entry {index} is of the v2 API, over which etcd 3.6 ends"), A_MINUTE);
+    } else if let Some(index) = stored.published.filter(|_| to >= WITHOUT_V2) {
+        let what = format!("entry {index} is of the v2 store, over which etcd 3.7.0 to 3.7.3 end");
+        find(what, A_MINUTE);
+    }
+}
+
+fn of_members(stored: &Stored, found: &mut Vec<(String, String)>) {
+    if stored.cluster.is_none() {
+        return;
+    }
+    const A_START: &str = "let rusd start on it once, which writes the rows anew";
+    let mut find = |what: String| found.push((what, A_START.to_owned()));
+    for (id, row) in &stored.rows {
+        match stored.members.iter().find(|member| member.id == *id) {
+            None => find(format!("member {id:x} was removed and would come back")),
+            Some(member) if member.peer_urls != row.peer_urls => {
+                find(format!("member {id:x} would have its former peer URLs"));
+            }
+            Some(_) => {}
+        }
+    }
+    for member in stored.members.iter().filter(|member| !stored.rows.contains_key(&member.id)) {
+        find(format!("member {:x} would be forgotten", member.id));
+    }
+}
+
+fn of_file(path: &Path) -> Result<Stored, String> {
+    let file = File::open(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    of_database(&file).map_err(|error| format!("{}: {error}", path.display()))
+}
+
+fn of_database(file: &File) -> Result<Stored, ImportError> {
+    Ok(Stored {
+        rows: import::members(file)?,
+        storage: import::storage_version(file)?.as_deref().and_then(Version::parse),
+        database_bytes: Db::open(file)?.meta().bytes(),
+        ..Stored::default()
+    })
+}
+
+fn of_directory(root: &Path, wal: Option<&Path>) -> Result<Stored, String> {
+    let member = root.join("member");
+    let wal = wal.map_or_else(|| member.join("wal"), Path::to_owned);
+    let log = match inspect(&wal, &mut |_, _| {}) {
+        Err(WalError::Locked(path)) => return Err(format!("{} is in use", path.display())),
+        log => log.map_err(|error| error.to_string())?,
+    };
+    let database = member.join("snap/db");
+    let file = File::open(&database).map_err(|error| format!("{}: {error}", database.display()))?;
+    let reached = import::consistent_index(&file).map_err(|error| error.to_string())?;
+    let commit = log.hard_state.commit.max(reached);
+    let recorded: Vec<(u64, u64)> =
+        log.snapshots.iter().copied().filter(|(index, _)| *index <= commit).collect();
+    let snap = snap::newest(&member.join("snap"), &recorded).map_err(|error| error.to_string())?;
+    let (begin, mut cluster) = match snap {
+        Some(snap) => (snap.index, Cluster::from_snapshot(&snap.tree, &snap.conf_state)?),
+        None if log.bounds.0 > 1 => {
+            let beginning = Beginning::of_database(&file)?;
+            (beginning.index, beginning.cluster)
+        }
+        None => (0, Cluster::default()),
+    };
+    let stored = of_database(&file).map_err(|error| error.to_string())?;
+    let mut stored = Stored { members: cluster.members().clone(), ..stored };
+    let mut visit = |entry: Entry| {
+        let index = entry.index;
+        take(&mut stored, &mut cluster, &entry);
+        if index <= reached {
+            stored.members = cluster.members().clone();
+        } else {
+            // It comes to the database when the next member starts.
+            stored.database_bytes += entry.data.len() as u64;
+        }
+        Ok(())
+    };
+    // Those that are not known to be committed will be when the member goes on alone.
+    log.reader()
+        .for_each(begin + 1, log.bounds.1, &mut visit)
+        .map_err(|error| error.to_string())?;
+    stored.cluster = Some(cluster);
+    Ok(stored)
+}
+
+/// Has the cluster take an entry, if it is about that.
+fn take(stored: &mut Stored, cluster: &mut Cluster, entry: &Entry) {
+    if let Some(Change::V1(change)) = Change::of(entry) {
+        // One that was rejected changed nothing.
+        let _ = cluster.change_within(&change, usize::MAX);
+        return;
+    }
+    match payload(entry) {
+        Ok(Payload::V2(request)) => {
+            let newest = match subject(&request) {
+                Subject::Tree => &mut stored.of_keys,
+                Subject::Attributes(_) | Subject::Version(_) => &mut stored.published,
+            };
+            *newest = Some(entry.index);
+            drop(cluster.apply_v2(&request, Time(request.time)));
+        }
+        Ok(Payload::V3(request)) => {
+            cluster.apply_v3(&request);
+        }
+        Ok(Payload::Empty) | Err(_) => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rusd_cluster::members::{add_change, version_request};
+
+    fn member(id: u64, is_learner: bool) -> Member {
+        Member { id, peer_urls: vec![format!("http://{id}:1")], is_learner, ..Member::default() }
+    }
+
+    /// A cluster of two at 3.5 whose rows are as they must be.
+    fn sound() -> Stored {
+        let mut cluster = Cluster::default();
+        for id in [1, 2] {
+            cluster.change(&add_change(&member(id, false))).unwrap();
+        }
+        let _ = cluster.apply_v2(&version_request("3.5.0"), Time(0));
+        let members = cluster.members().clone();
+        let rows = [1, 2].map(|id| (id, member(id, false))).into();
+        Stored { cluster: Some(cluster), members, rows, ..Stored::default() }
+    }
+
+    fn told(stored: &Stored, minor: u64) -> Vec<String> {
+        let (lines, code) = report(stored, Version { major: 3, minor });
+        assert_eq!(code, i32::from(lines.len() > 2), "{lines:?}");
+        lines[1..lines.len() - 1].to_vec()
+    }
+
+    #[test]
+    fn what_a_newer_member_would_stumble_over_is_told() {
+        let mut stored = sound();
+        assert_eq!(told(&stored, 7), Vec::<String>::new());
+        let way = way(&stored, Version { major: 3, minor: 7 });
+        assert!(way.starts_with("all members go from 3.5 to 3.6 to 3.7, one version"), "{way}");
+        stored.published = Some(5);
+        assert!(told(&stored, 6).is_empty() && told(&stored, 7)[0].contains("3.7.0 to 3.7.3"));
+        stored.of_keys = Some(6);
+        assert!(told(&stored, 6)[0].contains("entry 6 is of the v2 API"));
+        stored = sound();
+        stored.rows.insert(9, member(9, false));
+        // etcd 3.6 sees itself that a learner was promoted.
+        stored.rows.insert(2, member(2, true));
+        stored.rows.remove(&1);
+        stored.database_bytes = 3 << 30;
+        let lines = told(&stored, 6);
+        for (line, text) in lines.iter().zip([
+            "member 9 was removed and would come back",
+            "member 1 would be forgotten",
+            "3072 MiB",
+        ]) {
+            assert!(line.contains(text), "{lines:?}");
+        }
+        assert_eq!(lines.len(), 3);
+    }
+
+    #[test]
+    fn an_older_member_waits_for_the_cluster_and_for_the_data() {
+        let mut stored = sound();
+        let at = |minor| Some(Version { major: 3, minor });
+        stored.storage = at(7);
+        assert!(told(&stored, 6)[0].contains("the data are those of 3.7.0"));
+        assert_eq!((told(&stored, 5).len(), told(&stored, 7).len()), (0, 0), "3.5 does not look");
+        let cluster = stored.cluster.as_mut().unwrap();
+        let _ = cluster.apply_v2(&version_request("3.7.0"), Time(0));
+        for minor in [5, 6] {
+            let lines = told(&stored, minor);
+            assert!(lines.len() == 1 && lines[0].contains("downgrade enable 3.6.0"), "{lines:?}");
+        }
+        assert!(way(&stored, at(5).unwrap()).contains("from 3.7 to 3.6 to 3.5"));
+        let file = Stored { storage: at(7), ..Stored::default() };
+        assert!(told(&file, 6)[0].contains("restore it for 3.7, `etcdctl downgrade enable 3.6.0`"));
+        assert!(told(&file, 7).is_empty());
+    }
+
+    #[test]
+    fn keys_of_the_v2_api_are_in_the_way() {
+        let mut stored = sound();
+        let put = rusd_pb::etcdserverpb::Request {
+            method: "PUT".to_owned(),
+            path: "/1/key".into(),
+            val: "v".into(),
+            ..Default::default()
+        };
+        let _ = stored.cluster.as_mut().unwrap().apply_v2(&put, Time(0));
+        assert!(told(&stored, 6)[0].contains("keys or users of the v2 API"));
+    }
+}

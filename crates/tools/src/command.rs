@@ -1,0 +1,156 @@
+//! Chooses the command that the process runs.
+
+use crate::check::args::{self as check, CheckTarget, UNCHECKED};
+use crate::gateway::args::{self as gateway, GatewayConfig};
+use crate::grpc_proxy_args::{self, GrpcProxyConfig};
+use crate::history::args::{self as history, History};
+use crate::pflag::Stop;
+use rusd_base::clock::{Clock, SystemClock};
+use rusd_base::release::Release;
+use rusd_client::ConnectOptions;
+use rusd_config::parse::running;
+use rusd_config::settings::DefaultHost;
+use rusd_config::{Config, ServerCommand};
+use rusd_obs::log::Note;
+use std::path::PathBuf;
+
+/// What the process is asked to do.
+#[derive(Debug)]
+pub enum Command {
+    Serve(Box<Config>),
+    /// Print this to stdout and end with 0.
+    Print(String),
+    /// Print this to stderr and end.
+    Exit {
+        /// The whole text, with its newlines.
+        stderr: String,
+        code: i32,
+    },
+    CheckData {
+        dir: PathBuf,
+        /// Its log, if that is elsewhere.
+        wal_dir: Option<PathBuf>,
+        /// Whether a member of this release could go on with it.
+        to: Option<Release>,
+    },
+    /// Ask the members of a cluster how they are.
+    CheckCluster(ConnectOptions),
+    /// Carry connections to the members.
+    Gateway {
+        config: GatewayConfig,
+        /// The first line of its log.
+        running: Note,
+    },
+    /// Record a cluster's changes, or give a moment back.
+    History(Box<History>),
+    /// Speak etcd's API before the members.
+    GrpcProxy {
+        config: Box<GrpcProxyConfig>,
+        /// The first line of its log.
+        running: Note,
+    },
+}
+
+/// Parses the command line, whose first word is the program, and the environment.
+pub fn parse(args: &[String], env: &[(String, String)], default_host: DefaultHost<'_>) -> Command {
+    let rest = args.get(2..).unwrap_or_default();
+    let (parsed, usage_error_code) = match args.get(1).map(String::as_str) {
+        Some("check" | "check-data") => (check::parse(rest, env).map(Command::from), UNCHECKED),
+        Some("gateway") => {
+            let command = |config| Command::Gateway { config, running: running(args) };
+            (gateway::gateway(rest).map(command), 1)
+        }
+        Some("grpc-proxy") => {
+            let command = |config| Command::GrpcProxy { config, running: running(args) };
+            (grpc_proxy_args::grpc_proxy(rest).map(Box::new).map(command), 1)
+        }
+        Some("history") => {
+            let now = jiff::Timestamp::UNIX_EPOCH + SystemClock.unix();
+            let now = now.to_zoned_datetime(jiff::tz::TimeZone::system());
+            (history::history(rest, env, now).map(Box::new).map(Command::History), 1)
+        }
+        _ => return rusd_config::parse(args, env, default_host).into(),
+    };
+    parsed.unwrap_or_else(|stop| match stop {
+        Stop::Help(text) => Command::Print(text),
+        Stop::Refused(stderr) => Command::Exit { stderr, code: usage_error_code },
+    })
+}
+
+impl From<ServerCommand> for Command {
+    fn from(command: ServerCommand) -> Command {
+        match command {
+            ServerCommand::Serve(config) => Command::Serve(config),
+            ServerCommand::Print(text) => Command::Print(text),
+            ServerCommand::Exit { stderr, code } => Command::Exit { stderr, code },
+        }
+    }
+}
+
+impl From<CheckTarget> for Command {
+    fn from(target: CheckTarget) -> Command {
+        match target {
+            CheckTarget::Files { dir, wal_dir, to } => Command::CheckData { dir, wal_dir, to },
+            CheckTarget::Cluster(options) => Command::CheckCluster(options),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn run(words: &[&str], env: &[(&str, &str)]) -> Command {
+        let args: Vec<String> = ["rusd"].iter().chain(words).map(|w| w.to_string()).collect();
+        let env: Vec<_> = env.iter().map(|(n, t)| (n.to_string(), t.to_string())).collect();
+        parse(&args, &env, &|| None)
+    }
+
+    #[test]
+    fn cli_prints_and_subcommands() {
+        assert!(matches!(run(&["--version"], &[]), Command::Print(_)));
+        assert!(matches!(run(&["grpc-proxy", "start"], &[]), Command::GrpcProxy { .. }));
+        let Command::CheckData { dir, wal_dir, to: None } =
+            run(&["check-data", "--wal-dir", "w", "d"], &[])
+        else {
+            panic!()
+        };
+        assert_eq!((dir.to_str(), wal_dir), (Some("d"), Some("w".into())));
+        assert!(matches!(run(&["check-data", "--help"], &[]), Command::Print(_)));
+        for words in [&["check-data"][..], &["check-data", "a", "b"], &["check-data", "--odd", "a"]]
+        {
+            assert!(matches!(run(words, &[]), Command::Exit { code: 3, .. }));
+        }
+    }
+
+    #[test]
+    fn check_and_history_read_connection_flags_alike() {
+        let env = [("ETCDCTL_USER", "root"), ("ETCDCTL_PASSWORD", "a:b"), ("ETCDCTL_CACERT", "x")];
+        let flags = ["--endpoints=a:1", "--endpoints", "b:2", "--cacert", "y", "--dial-timeout=9s"];
+        let Command::CheckCluster(check) = run(&[&["check"], &flags[..]].concat(), &env) else {
+            panic!()
+        };
+        let Command::History(record) =
+            run(&[&["history", "record", "--to=h"], &flags[..]].concat(), &env)
+        else {
+            panic!()
+        };
+        let history::Verb::Record(record) = record.verb else { panic!() };
+        assert_eq!(check, record.access);
+        assert_eq!(check.endpoints, ["a:1", "b:2"]);
+        assert_eq!(check.cacert, Some("y".into()));
+        assert_eq!(check.login.unwrap().password, "a:b");
+    }
+
+    #[test]
+    fn check_of_a_directory_ignores_the_connection() {
+        let env = [("ETCDCTL_ENDPOINTS", "a:1"), ("ETCDCTL_DIAL_TIMEOUT", "soon")];
+        for words in [&["check", "d"][..], &["check", "--cacert", "ca", "--to=3.7", "--", "d"]] {
+            assert!(matches!(run(words, &env), Command::CheckData { .. }), "{words:?}");
+        }
+        assert!(matches!(run(&["check"], &env[..1]), Command::CheckCluster(_)));
+        for words in [&["check", "d", "--endpoints=a:1"][..], &["check", "--to=3.7"], &["check"]] {
+            assert!(matches!(run(words, &env), Command::Exit { code: 3, .. }), "{words:?}");
+        }
+    }
+}

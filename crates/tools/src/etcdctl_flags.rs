@@ -1,0 +1,161 @@
+//! etcdctl's connection flags and `ETCDCTL_*` variables, for every command that calls a cluster.
+//!
+//! They follow etcdctl's grammar ([`pflag`]), which argh lacks: `--name=value`, lists that may be
+//! repeated, and booleans with a value. A flag takes precedence over its variable.
+
+use crate::pflag::{self, Given, Kind, Opt, Stop};
+use argh::FromArgs;
+use rusd_client::{ConnectOptions, Login};
+use std::time::Duration;
+
+/// The flags, sorted by name.
+pub const CONNECTION: &[Opt] = &[
+    Opt("cacert", Kind::Text, "", "CA that verifies the members' certificates"),
+    Opt("cert", Kind::Text, "", "certificate of this client"),
+    Opt("command-timeout", Kind::Duration, "5s", "timeout of each request"),
+    Opt("dial-timeout", Kind::Duration, "2s", "additional time for the first request"),
+    Opt("endpoints", Kind::List, "127.0.0.1:2379", "members of the cluster, with commas"),
+    Opt("insecure-skip-tls-verify", Kind::Bool, "false", "do not verify the members' certificates"),
+    Opt("insecure-transport", Kind::Bool, "true", "no TLS unless a URL or a flag asks for it"),
+    Opt("key", Kind::Text, "", "private key of this client's certificate"),
+    Opt("password", Kind::Text, "", "password of the user; better in ETCDCTL_PASSWORD"),
+    Opt("user", Kind::Text, "", "NAME or NAME:PASSWORD"),
+];
+
+/// Parses `words` as [`pflag::read`] does. Connection flags among `options` that are not given are
+/// taken from their variables, and `-w` stands for `--write-out`.
+pub fn read(
+    options: &[Opt],
+    words: &[String],
+    env: &[(String, String)],
+) -> Result<Option<Given>, String> {
+    let (flags, rest) = words.split_at(words.iter().take_while(|word| *word != "--").count());
+    let mut full = Vec::new();
+    for Opt(name, ..) in CONNECTION {
+        if options.iter().any(|option| option.0 == *name) && !has_flag(flags, name) {
+            full.extend(variable(env, name).map(|value| format!("--{name}={value}")));
+        }
+    }
+    full.extend(flags.iter().map(|word| spell_out(word)));
+    full.extend_from_slice(rest);
+    pflag::read(options, &full)
+}
+
+fn spell_out(word: &str) -> String {
+    match word.strip_prefix("-w") {
+        Some("") => "--write-out".to_owned(),
+        Some("json" | "=json") => "--write-out=json".to_owned(),
+        Some("simple" | "=simple") => "--write-out=simple".to_owned(),
+        _ => word.to_owned(),
+    }
+}
+
+fn has_flag(words: &[String], name: &str) -> bool {
+    let mut names = words.iter().filter_map(|word| word.strip_prefix("--")?.split('=').next());
+    names.any(|given| given == name)
+}
+
+/// The value of a flag's variable. An empty one counts as unset.
+fn variable<'a>(env: &'a [(String, String)], flag: &str) -> Option<&'a str> {
+    let name = format!("ETCDCTL_{}", flag.to_uppercase().replace('-', "_"));
+    let found = env.iter().find(|(key, value)| *key == name && !value.is_empty());
+    found.map(|(_, value)| value.as_str())
+}
+
+/// Checks the values of [`CONNECTION`] against each other.
+pub fn connect_options(given: &Given) -> Result<ConnectOptions, String> {
+    let file = |name| Some(given.text(name)).filter(|path| !path.is_empty()).map(Into::into);
+    let timeout = |name| match u64::try_from(given.nanos(name)) {
+        Ok(nanos @ 1..) => Ok(Duration::from_nanos(nanos)),
+        _ => Err(format!("--{name} must be above zero")),
+    };
+    let login = match (given.text("user"), given.text("password")) {
+        ("", "") => None,
+        ("", _) => return Err("--password needs --user".to_owned()),
+        (user, "") => Some(user.split_once(':').ok_or("--user needs a password")?),
+        both => Some(both),
+    };
+    let endpoints = given.list("endpoints");
+    if endpoints.is_empty() || endpoints.iter().any(String::is_empty) {
+        return Err("--endpoints has an empty endpoint".to_owned());
+    }
+    if given.text("cert").is_empty() != given.text("key").is_empty() {
+        return Err("--cert and --key, which are files of TLS, go together".to_owned());
+    }
+    Ok(ConnectOptions {
+        endpoints,
+        cacert: file("cacert"),
+        cert: file("cert"),
+        key: file("key"),
+        insecure_transport: given.is_on("insecure-transport"),
+        insecure_skip_tls_verify: given.is_on("insecure-skip-tls-verify"),
+        login: login.map(|(name, word)| Login { name: name.into(), password: word.into() }),
+        dial_timeout: timeout("dial-timeout")?,
+        command_timeout: timeout("command-timeout")?,
+    })
+}
+
+/// The connection flags of a command line, not yet checked: a command that turns out to need no
+/// cluster must not fail for a stray variable.
+pub struct ConnectionArgs<'a> {
+    words: Vec<String>,
+    env: &'a [(String, String)],
+}
+
+impl ConnectionArgs<'_> {
+    pub fn has_endpoints_flag(&self) -> bool {
+        has_flag(&self.words, "endpoints")
+    }
+
+    /// Whether the flag or its variable names endpoints.
+    pub fn has_endpoints(&self) -> bool {
+        self.has_endpoints_flag() || variable(self.env, "endpoints").is_some()
+    }
+
+    pub fn options(&self) -> Result<ConnectOptions, Stop> {
+        let given = read(CONNECTION, &self.words, self.env);
+        let given = given.and_then(|given| given.ok_or_else(|| "unexpected --help".to_owned()));
+        let options = given.and_then(|given| connect_options(&given));
+        options.map_err(|why| Stop::Refused(format!("Error: {why}\n")))
+    }
+}
+
+/// Parses a command whose own options are argh's `T`, and sets its connection flags aside.
+pub fn parse_with<'a, T: FromArgs>(
+    command: &str,
+    words: &[String],
+    env: &'a [(String, String)],
+) -> Result<(T, ConnectionArgs<'a>), Stop> {
+    let (mut own, mut connection) = (Vec::new(), Vec::new());
+    let mut words = words.iter();
+    while let Some(word) = words.next() {
+        if word == "--" {
+            own.extend([word].into_iter().chain(words.by_ref()).cloned());
+        } else if let Some(flag) = spell_out(word).strip_prefix("--") {
+            let (name, value) = flag.split_once('=').map_or((flag, None), |(n, v)| (n, Some(v)));
+            match CONNECTION.iter().find(|option| option.0 == name) {
+                Some(Opt(_, kind, ..)) => {
+                    connection.push(word.clone());
+                    if value.is_none() && *kind != Kind::Bool {
+                        let missing = format!("Error: flag needs an argument: --{name}\n");
+                        connection.push(words.next().ok_or(Stop::Refused(missing))?.clone());
+                    }
+                }
+                // argh wants a value as a word of its own.
+                None => own.extend([format!("--{name}")].into_iter().chain(value.map(Into::into))),
+            }
+        } else {
+            own.push(word.clone());
+        }
+    }
+    let own: Vec<&str> = own.iter().map(String::as_str).collect();
+    match T::from_args(&["rusd", command], &own) {
+        Ok(args) => Ok((args, ConnectionArgs { words: connection, env })),
+        Err(early) if early.status.is_ok() => {
+            let rows = pflag::flag_rows(CONNECTION, command);
+            let heading = "Connection flags, as for etcdctl (or ETCDCTL_* variables)";
+            Err(Stop::Help(format!("{}\n{heading}:\n{rows}", early.output)))
+        }
+        Err(early) => Err(Stop::Refused(early.output)),
+    }
+}

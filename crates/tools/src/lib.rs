@@ -1,0 +1,15 @@
+//! rusd's commands other than the server: `check`, `history` and `gateway`, and the command line
+//! that chooses among them. They parse arguments, print, and return an exit code. They never start
+//! a member or write to a member's data directory.
+
+pub mod check;
+mod command;
+pub mod daemon;
+pub mod etcdctl_flags;
+pub mod gateway;
+pub mod grpc_proxy_args;
+pub mod history;
+pub mod pflag;
+pub mod srv_discovery;
+
+pub use command::{Command, parse};

@@ -1,0 +1,151 @@
+//! Configurations that follow their files: rebuilt for the handshake after a change, unless the
+//! files are half written or wrong.
+
+use super::TlsInfo;
+use super::chain::{Role, Roots};
+use super::trust::Trust;
+use parking_lot::Mutex;
+use rusd_obs::metrics::metrics;
+use rustls::ServerConfig;
+use rustls::sign::CertifiedKey;
+use std::io;
+use std::sync::Arc;
+
+/// Tells one state of an endpoint's files from another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stamp(pub(super) u64);
+
+/// A value that is rebuilt when its files change.
+#[derive(Debug)]
+pub(super) struct Fresh<T> {
+    info: Arc<TlsInfo>,
+    last: Mutex<Option<Built<T>>>,
+}
+
+#[derive(Debug)]
+struct Built<T> {
+    value: T,
+    of: Stamp,
+    /// The newest files that were of no use, which is told once.
+    refused: Option<Stamp>,
+}
+
+impl<T: Clone> Fresh<T> {
+    pub(super) fn new(info: Arc<TlsInfo>) -> Fresh<T> {
+        Fresh { info, last: Mutex::new(None) }
+    }
+
+    pub(super) fn info(&self) -> &TlsInfo {
+        &self.info
+    }
+
+    /// The value, and the files that it is made of. An error only if there never was one.
+    pub(super) fn get(
+        &self,
+        build: impl FnOnce(&TlsInfo) -> io::Result<T>,
+    ) -> io::Result<(T, Stamp)> {
+        let now = self.info.stamp();
+        let mut last = self.last.lock();
+        if let Some(built) = last.as_ref().filter(|built| built.of == now) {
+            return Ok((built.value.clone(), now));
+        }
+        match (build(&self.info), last.as_mut()) {
+            (Ok(value), _) => {
+                *last = Some(Built { value: value.clone(), of: now, refused: None });
+                Ok((value, now))
+            }
+            // DEVIATION: etcd refuses every handshake until the files are right.
+            (Err(error), Some(built)) => {
+                if built.refused.replace(now) != Some(now) {
+                    metrics().credential_failures.inc();
+                    let files: Vec<_> = self.info.files().collect();
+                    tracing::warn!(?files, %error, "TLS files cannot be used: those before stay");
+                }
+                Ok((built.value.clone(), built.of))
+            }
+            (Err(error), None) => Err(error),
+        }
+    }
+}
+
+/// What a config is made of. Each part follows its own files: a key that is half written must not
+/// keep a new authority out.
+#[derive(Debug)]
+pub(super) struct Material {
+    /// `None` where nothing is shown.
+    pub pair: Option<Arc<CertifiedKey>>,
+    /// `None` where the other side is not verified.
+    pub roots: Option<Arc<Roots>>,
+}
+
+/// The config of one role. Resumption caches live in it, so rebuilding it each time would cost
+/// every client a full handshake.
+#[derive(Debug)]
+pub(super) struct FreshConfig<T> {
+    own: Role,
+    pair: Fresh<Option<Arc<CertifiedKey>>>,
+    roots: Fresh<Option<Arc<Roots>>>,
+    /// With the stamps of the two.
+    last: Mutex<Option<([Stamp; 2], Arc<T>)>>,
+}
+
+impl<T> FreshConfig<T> {
+    pub(super) fn new(info: Arc<TlsInfo>, own: Role) -> FreshConfig<T> {
+        FreshConfig {
+            own,
+            pair: Fresh::new(info.clone()),
+            roots: Fresh::new(info),
+            last: Mutex::default(),
+        }
+    }
+
+    pub(super) fn info(&self) -> &TlsInfo {
+        self.pair.info()
+    }
+
+    /// The config, and the files that its authorities are of.
+    pub(super) fn get(
+        &self,
+        build: impl FnOnce(&TlsInfo, Material) -> io::Result<Arc<T>>,
+    ) -> io::Result<(Arc<T>, Stamp)> {
+        let (pair, of_pair) = self.pair.get(|info| info.pair_as(self.own))?;
+        let (roots, of_roots) = self.roots.get(|info| info.roots_as(self.own))?;
+        let mut last = self.last.lock();
+        let config = match last.as_ref().filter(|(of, _)| *of == [of_pair, of_roots]) {
+            Some((_, config)) => config.clone(),
+            None => build(self.info(), Material { pair, roots })?,
+        };
+        *last = Some(([of_pair, of_roots], config.clone()));
+        Ok((config, of_roots))
+    }
+}
+
+/// A listener's TLS: current config for each handshake.
+#[derive(Debug)]
+pub struct ServerTls {
+    fresh: FreshConfig<ServerConfig>,
+    /// In its clients.
+    pub trust: Arc<Trust>,
+}
+
+impl ServerTls {
+    /// Fails as etcd does when the files cannot be used.
+    pub fn new(info: Arc<TlsInfo>) -> io::Result<Self> {
+        info.validate()?;
+        let tls = Self {
+            fresh: FreshConfig::new(info.clone(), Role::Server),
+            trust: Trust::new(info, Role::Client),
+        };
+        tls.config()?;
+        Ok(tls)
+    }
+
+    pub fn info(&self) -> &TlsInfo {
+        self.fresh.info()
+    }
+
+    /// The config for a handshake that starts now, and the files that it is made of.
+    pub fn config(&self) -> io::Result<(Arc<ServerConfig>, Stamp)> {
+        self.fresh.get(TlsInfo::server_config_of)
+    }
+}

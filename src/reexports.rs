@@ -1,0 +1,68 @@
+//! The lower crates under the `rusd::…` paths that programs depend on, including the former names
+//! of renamed modules. Code in this repository imports the crates directly.
+
+pub use rusd_cluster::{self as cluster, v2};
+pub use rusd_mvcc as mvcc;
+pub use rusd_obs as obs;
+pub use rusd_pb as pb;
+pub use rusd_state::{apply, auth, lease};
+
+pub mod base {
+    pub use rusd_base::*;
+    pub use rusd_base::{
+        file_limit as files, large_buffer as block, memory_limit as budget, pinned_path as pinned,
+        skip_list_iter as skip,
+    };
+}
+
+pub mod cli {
+    pub use rusd_base::govalue;
+    pub use rusd_config::{
+        Config, TlsConfig, file, flags, gates, settings as config, values, yaml,
+    };
+    pub use rusd_tools::gateway::args as programs;
+    pub use rusd_tools::history::args as history;
+    pub use rusd_tools::{Command, grpc_proxy_args as grpcproxy, parse, pflag as cobra};
+
+    pub mod parse {
+        pub use rusd_client::ConnectOptions as ClusterAccess;
+        pub use rusd_config::parse::version;
+        pub use rusd_tools::check::args::UNCHECKED;
+        pub use rusd_tools::{Command, parse};
+    }
+}
+
+pub mod history {
+    pub use rusd_history::time_spec as when;
+    pub use rusd_history::*;
+}
+
+pub mod raft {
+    pub use rusd_raft::*;
+    pub use rusd_raft::{ready as turn, snapshot_transfers as sending, validate as admit};
+}
+
+pub mod replica {
+    pub use rusd_state::replica::*;
+    pub use rusd_state::replica::{consistency_check as agreement, digest_log as trail};
+}
+
+pub mod storage {
+    pub use rusd_base::streamed_file as streamed;
+    pub use rusd_bbolt as bbolt;
+    pub use rusd_storage::*;
+    pub use rusd_storage::{initial_state as beginning, quarantine as aside};
+
+    pub mod wal {
+        pub use rusd_storage::wal::sync_watermark as promise;
+        pub use rusd_storage::wal::*;
+    }
+}
+
+pub mod transport {
+    pub use rusd_rafthttp as rafthttp;
+    pub use rusd_transport::*;
+    pub use rusd_transport::{
+        bulk_queue as bulk_turn, connection_workers as edge_threads, response as answer,
+    };
+}
