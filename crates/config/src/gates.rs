@@ -1,7 +1,6 @@
 //! `--feature-gates`, by which etcd since 3.6 switches what 3.5 has flags for.
 
 use super::govalue;
-use super::values::Values;
 use rusd_base::release::Minor;
 use std::collections::BTreeMap;
 
@@ -82,23 +81,6 @@ impl Gate {
         let said = gates.get(self.name).or_else(|| gates.get(self.stage.all()));
         said.copied().unwrap_or(self.default)
     }
-}
-
-/// Every feature of a version with gates: its name, its stage, and whether it is on.
-pub(super) fn features(v: &Values) -> Result<Vec<(&'static str, &'static str, bool)>, String> {
-    let gates = parse(v.text("feature-gates"), v.minor())?;
-    let of_kind = [Stage::Alpha, Stage::Beta].map(|stage| {
-        (stage.all(), stage.name(), gates.get(stage.all()).copied().unwrap_or_default())
-    });
-    let known = GATES.iter().filter(|gate| v.minor().has_gates && gate.is_in(v.minor()));
-    let own = known.map(|gate| {
-        let is_on = match gate.flag {
-            Some(flag) => v.bool(flag),
-            None => gate.is_on(&gates),
-        };
-        (gate.name, gate.stage.name(), is_on)
-    });
-    Ok(if v.minor().has_gates { of_kind.into_iter().chain(own).collect() } else { Vec::new() })
 }
 
 /// Reads `Name=bool,…`. The error is etcd 3.6's.

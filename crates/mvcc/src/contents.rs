@@ -4,7 +4,6 @@ use crate::backend::{Backend, BackendError, Bucket};
 use crate::cache::RowCache;
 use crate::counts::Counts;
 use crate::index::Index;
-use crate::index_checkpoint::Saved;
 use crate::row::revision_key;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -19,6 +18,19 @@ pub struct KvHash {
     pub revision: i64,
     /// What was compacted then.
     pub compact_revision: i64,
+}
+
+/// Summary of the saved parts of the key index (`index_checkpoint.rs`).
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct IndexCheckpoint {
+    pub(crate) parts: usize,
+    /// The revision at which the newest part begins, and a start goes on; 0 without a part.
+    pub(crate) from: i64,
+    /// Bytes of the first one, and of the others.
+    pub(crate) first: u64,
+    pub(crate) others: u64,
+    /// Changes that the store had counted when the newest was begun.
+    pub(crate) changes: u64,
 }
 
 /// Where readers find the store. Another one takes its place when the member gets a leader's
@@ -41,7 +53,7 @@ pub(crate) struct Contents {
     pub(crate) in_use: AtomicU64,
     pub(crate) counts: Arc<Counts>,
     /// The parts of the index that a start would find.
-    pub(crate) saved: ArcSwap<Saved>,
+    pub(crate) saved: ArcSwap<IndexCheckpoint>,
 }
 
 impl Contents {

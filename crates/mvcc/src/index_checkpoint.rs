@@ -8,7 +8,7 @@
 //! passed the beginning of the newest, and none is added once it has passed that of the one before.
 
 use crate::backend::{BackendError, Label, Part, Piece};
-use crate::contents::Contents;
+use crate::contents::{Contents, IndexCheckpoint};
 use crate::index::{Entry, Filling, Index, Record};
 use crate::read::Reader;
 use crate::row::{put_sized, put_varint, sized, varint};
@@ -34,26 +34,6 @@ const PARTS_MAX: usize = 12;
 const PIECE_BYTES: usize = 1024 * 1024;
 /// Looks at a leaf that somebody writes to, before others get a turn.
 const LOOKS_MAX: usize = 100;
-
-/// The parts that a start would find.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Saved {
-    parts: usize,
-    /// Where the newest begins; 0 without one.
-    from: i64,
-    /// Bytes of the first one, and of the others.
-    first: u64,
-    others: u64,
-    /// Changes that the store had counted when the newest was begun.
-    changes: u64,
-}
-
-impl Saved {
-    /// The revision that a start goes on from.
-    pub(super) fn from(&self) -> i64 {
-        self.from
-    }
-}
 
 /// A part that is worth its bytes.
 #[derive(Clone, Copy, Debug)]
@@ -140,12 +120,13 @@ impl Reader {
             }
         })?;
         if bytes > 0 {
-            let before = if since == 0 { Saved::default() } else { **shared.saved.load() };
+            let before =
+                if since == 0 { IndexCheckpoint::default() } else { **shared.saved.load() };
             let (first, others) = match since {
                 0 => (bytes, 0),
                 _ => (before.first, before.others + bytes),
             };
-            let saved = Saved { parts: before.parts + 1, from, first, others, changes };
+            let saved = IndexCheckpoint { parts: before.parts + 1, from, first, others, changes };
             shared.saved.store(Arc::new(saved));
         }
         Ok(bytes)
@@ -219,8 +200,8 @@ fn put_leaf(
 
 /// Takes the parts that are of use, in which no more than `compacted` is compacted: all keys as
 /// they have them, in order, and what they reach.
-pub(super) fn read(parts: Vec<Part>, compacted: i64) -> Option<(Merged, Saved, i64)> {
-    let mut reached: Option<(Reach, Saved)> = None;
+pub(super) fn read(parts: Vec<Part>, compacted: i64) -> Option<(Merged, IndexCheckpoint, i64)> {
+    let mut reached: Option<(Reach, IndexCheckpoint)> = None;
     let mut taken = Vec::new();
     for part in parts {
         let Some(reach) = Reach::of(part.label) else { continue };
@@ -237,7 +218,7 @@ pub(super) fn read(parts: Vec<Part>, compacted: i64) -> Option<(Merged, Saved, i
         };
         taken.push(Cursor::new(part));
         let from = reach.from;
-        reached = Some((reach, Saved { parts, from, first, others, changes: 0 }));
+        reached = Some((reach, IndexCheckpoint { parts, from, first, others, changes: 0 }));
     }
     let (reach, saved) = reached.filter(|(reach, _)| compacted <= reach.from)?;
     Some((Merged(taken), saved, reach.through))
@@ -351,7 +332,7 @@ mod tests {
             self.store.reader().save_index(Due { since, bytes: 0 }, || true).unwrap()
         }
 
-        fn saved(&self) -> Saved {
+        fn saved(&self) -> IndexCheckpoint {
             **self.store.shared.saved.load()
         }
     }

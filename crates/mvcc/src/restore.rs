@@ -98,8 +98,8 @@ impl Store {
         // Who has the files has told of the damage.
         let Ok(index) = keys.index() else { return Ok(false) };
         shared.index.replace(&index);
-        self.revision = saved.from();
-        let from = revision_key(Revision { main: saved.from(), sub: 0 });
+        self.revision = saved.from;
+        let from = revision_key(Revision { main: saved.from, sub: 0 });
         let mut first = None;
         shared.backend.try_scan(Bucket::Key, &from, None, &mut |key, value| {
             let (revision, tombstone) = parse_revision_key(key)?;
@@ -110,7 +110,7 @@ impl Store {
             Ok(ControlFlow::Continue(()))
         })?;
         // The engine may have lost what the index has, and the log brings it again.
-        let is_whole = first == Some(saved.from()) && self.revision >= through;
+        let is_whole = first == Some(saved.from) && self.revision >= through;
         if is_whole {
             shared.saved.store(Arc::new(saved));
         } else {

@@ -1,5 +1,6 @@
 //! The admission policy as a pure state machine: claims and the time go in, events come out.
 
+pub use super::queue::TicketId;
 use super::queue::{FairQueue, FlowKey};
 use super::{AdmissionError, CHUNK_BYTES};
 use Pool::{LargeRead, Proposal, SmallRead, Snapshot, Worker, Write};
@@ -27,8 +28,6 @@ const SPARE_WORKERS: u64 = 2;
 const FLOOD_READS: usize = 16;
 /// The highest cost, which bounds the rounds that the queue turns for one request.
 const COST_BYTES_MAX: u64 = 8192 * CHUNK_BYTES;
-
-pub type TicketId = u64;
 
 /// A resource with its own queue. Memory is divided so that small reads do not wait behind large
 /// ones, nor writes behind reads.

@@ -5,9 +5,10 @@
 //! A member that already holds its window of the pool is skipped.
 
 use super::CHUNK_BYTES;
-use super::policy::TicketId;
 use std::collections::{BTreeMap, VecDeque};
 
+/// Identifies a request while it is queued or granted.
+pub type TicketId = u64;
 /// The hashes of a flow's client and prefix.
 pub type FlowKey = (u64, u64);
 /// A queued request and its cost in bytes.

@@ -424,7 +424,7 @@ impl Config {
                 v.i64("experimental-distributed-tracing-sampling-rate"),
             )
             .unwrap_or(0),
-            features: gates::features(v)?,
+            features: features(v)?,
             startup_notes: Vec::new(),
         })
     }
@@ -433,4 +433,21 @@ impl Config {
         let ticks = self.election_timeout_ms / self.heartbeat_interval_ms.max(1);
         narrow(ticks, usize::MAX)
     }
+}
+
+/// Every feature of a version with gates: its name, its stage, and whether it is on.
+fn features(v: &Values) -> Result<Vec<(&'static str, &'static str, bool)>, String> {
+    let gates = gates::parse(v.text("feature-gates"), v.minor())?;
+    let of_kind = [gates::Stage::Alpha, gates::Stage::Beta].map(|stage| {
+        (stage.all(), stage.name(), gates.get(stage.all()).copied().unwrap_or_default())
+    });
+    let known = gates::GATES.iter().filter(|gate| v.minor().has_gates && gate.is_in(v.minor()));
+    let own = known.map(|gate| {
+        let is_on = match gate.flag {
+            Some(flag) => v.bool(flag),
+            None => gate.is_on(&gates),
+        };
+        (gate.name, gate.stage.name(), is_on)
+    });
+    Ok(if v.minor().has_gates { of_kind.into_iter().chain(own).collect() } else { Vec::new() })
 }

@@ -81,7 +81,7 @@ impl Recorder<'_> {
             let Ok(on) = begun.inspect_err(warn) else { continue };
             let since = SystemClock.now();
             let ending = tokio::select! {
-                ending = on.run(&mut leases, &mut upkeep) => ending,
+                ending = on.run(&mut leases, upkeep.run(&on)) => ending,
                 () = &mut stop => return flush(&on, &mut leases).await,
             };
             if SystemClock.now() - since > PAUSE.1 {

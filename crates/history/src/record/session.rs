@@ -4,7 +4,6 @@
 //! one writes pieces.
 
 use super::backlog::{Backlog, Break};
-use super::maintenance::Upkeep;
 use super::{Recorder, now_ms};
 use crate::Error;
 use crate::archive::StretchId;
@@ -93,13 +92,18 @@ pub struct Leases {
 }
 
 impl Following<'_> {
-    pub async fn run(&self, leases: &mut Leases, upkeep: &mut Upkeep) -> Ending {
+    /// Records, with `maintenance` running beside it, until either fails.
+    pub async fn run(
+        &self,
+        leases: &mut Leases,
+        maintenance: impl Future<Output = Result<Infallible>>,
+    ) -> Ending {
         let bells = Bells::default();
         let Err(ending) = tokio::select! {
             ended = self.receive(&bells) => ended,
             ended = self.probe() => ended,
             ended = self.write(&bells, leases) => ended,
-            ended = upkeep.run(self) => ended,
+            ended = maintenance => ended,
         };
         ending
     }

@@ -8,6 +8,7 @@ mod keys;
 mod names;
 mod reloadable;
 mod self_cert;
+mod server;
 mod signatures;
 mod trust;
 mod verify;
@@ -17,8 +18,8 @@ pub use errors::go_text;
 #[cfg(test)]
 pub(super) use names::check_san_by;
 pub use names::{alternative_names, check_san, common_name};
-pub use reloadable::ServerTls;
 pub use self_cert::self_cert;
+pub use server::ServerTls;
 pub use trust::Guarded;
 pub use verify::{Unfit, handshake};
 

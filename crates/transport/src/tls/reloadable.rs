@@ -3,10 +3,8 @@
 
 use super::TlsInfo;
 use super::chain::{Role, Roots};
-use super::trust::Trust;
 use parking_lot::Mutex;
 use rusd_obs::metrics::metrics;
-use rustls::ServerConfig;
 use rustls::sign::CertifiedKey;
 use std::io;
 use std::sync::Arc;
@@ -117,35 +115,5 @@ impl<T> FreshConfig<T> {
         };
         *last = Some(([of_pair, of_roots], config.clone()));
         Ok((config, of_roots))
-    }
-}
-
-/// A listener's TLS: current config for each handshake.
-#[derive(Debug)]
-pub struct ServerTls {
-    fresh: FreshConfig<ServerConfig>,
-    /// In its clients.
-    pub trust: Arc<Trust>,
-}
-
-impl ServerTls {
-    /// Fails as etcd does when the files cannot be used.
-    pub fn new(info: Arc<TlsInfo>) -> io::Result<Self> {
-        info.validate()?;
-        let tls = Self {
-            fresh: FreshConfig::new(info.clone(), Role::Server),
-            trust: Trust::new(info, Role::Client),
-        };
-        tls.config()?;
-        Ok(tls)
-    }
-
-    pub fn info(&self) -> &TlsInfo {
-        self.fresh.info()
-    }
-
-    /// The config for a handshake that starts now, and the files that it is made of.
-    pub fn config(&self) -> io::Result<(Arc<ServerConfig>, Stamp)> {
-        self.fresh.get(TlsInfo::server_config_of)
     }
 }
