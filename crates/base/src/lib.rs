@@ -22,3 +22,4 @@ pub mod status;
 pub mod streamed_file;
 pub mod threads;
 pub mod url;
+pub mod varint;

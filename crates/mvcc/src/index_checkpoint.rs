@@ -11,9 +11,10 @@ use crate::backend::{BackendError, Label, Part, Piece};
 use crate::contents::{Contents, IndexCheckpoint};
 use crate::index::{Entry, Filling, Index, Record};
 use crate::read::Reader;
-use crate::row::{put_sized, put_varint, sized, varint};
+use crate::row::{put_sized, sized};
 use crate::version_chain::Older;
 use bytes::Bytes;
+use rusd_base::varint::{put_varint, take_varint};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -299,7 +300,7 @@ impl Cursor {
             self.key.clear();
             self.key.extend_from_slice(common);
             self.common = common.len();
-            self.left = varint(&mut rest)?;
+            self.left = take_varint(&mut rest)?;
         }
         self.key.truncate(self.common);
         self.key.extend_from_slice(sized(&mut rest)?);

@@ -4,6 +4,7 @@ use crate::backend::BackendError;
 use bytes::Bytes;
 use prost::encoding::{encoded_len_varint, key_len};
 use rusd_base::ids::Revision;
+use rusd_base::varint::{put_varint, take_varint, varint_len};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
@@ -80,10 +81,10 @@ impl<'a> Row<'a> {
     fn try_parse(mut rest: &'a [u8]) -> Option<Self> {
         let mut row = Self::default();
         while !rest.is_empty() {
-            let tag = varint(&mut rest)?;
+            let tag = take_varint(&mut rest)?;
             match tag & 7 {
                 0 => {
-                    let number = varint(&mut rest)? as i64;
+                    let number = take_varint(&mut rest)? as i64;
                     match tag >> 3 {
                         2 => row.create_revision = number,
                         3 => row.mod_revision = number,
@@ -154,44 +155,12 @@ pub(crate) fn key_in_row(row: &Bytes, key_len: usize) -> Bytes {
     row.slice(start..start + key_len)
 }
 
-/// Takes a protobuf varint from the front.
-pub(crate) fn varint(rest: &mut &[u8]) -> Option<u64> {
-    // Most are short.
-    if let [byte @ 0..0x80, after @ ..] = *rest {
-        *rest = after;
-        return Some(u64::from(*byte));
-    }
-    let mut value = 0u64;
-    for (at, byte) in rest[..rest.len().min(10)].iter().enumerate() {
-        value |= u64::from(byte & 0x7f) << (7 * at);
-        if *byte < 0x80 {
-            *rest = &rest[at + 1..];
-            return Some(value);
-        }
-    }
-    None
-}
-
 /// The field `kvs` of a range's response.
 pub(super) const KVS: u32 = 2;
 
 /// Bytes that a row of this length takes in a range's response.
 pub(super) fn kv_len(row: u32) -> u64 {
     (key_len(KVS) + encoded_len_varint(row.into())) as u64 + u64::from(row)
-}
-
-/// Bytes of a protobuf varint.
-pub(crate) fn varint_len(value: u64) -> usize {
-    (64 - (value | 1).leading_zeros() as usize).div_ceil(7)
-}
-
-/// Appends a protobuf varint.
-pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
 }
 
 /// Appends bytes with their length before them.
@@ -202,7 +171,7 @@ pub(crate) fn put_sized(out: &mut Vec<u8>, bytes: &[u8]) {
 
 /// Takes bytes with their length from the front.
 pub(crate) fn sized<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let len = usize::try_from(varint(rest)?).ok()?;
+    let len = usize::try_from(take_varint(rest)?).ok()?;
     let (bytes, after) = rest.split_at_checked(len)?;
     *rest = after;
     Some(bytes)

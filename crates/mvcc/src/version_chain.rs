@@ -2,8 +2,8 @@
 //! keys that are written all day have hundreds of thousands between two compactions, and each costs
 //! some bytes.
 
-use crate::row::{put_varint, varint};
 use rusd_base::ids::Revision;
+use rusd_base::varint::{put_varint, take_varint};
 use std::iter;
 use std::sync::Arc;
 
@@ -55,9 +55,9 @@ impl Older {
     fn versions(&self) -> impl Iterator<Item = KeyVersion> {
         let mut rest = &self.packed[..];
         iter::from_fn(move || {
-            let main = self.since + varint(&mut rest)? as i64;
-            let sub = varint(&mut rest)? as i64;
-            let bytes = varint(&mut rest)? as u32;
+            let main = self.since + take_varint(&mut rest)? as i64;
+            let sub = take_varint(&mut rest)? as i64;
+            let bytes = take_varint(&mut rest)? as u32;
             Some(KeyVersion { revision: Revision { main, sub }, tombstone: bytes == 0, bytes })
         })
     }

@@ -1,9 +1,10 @@
 //! Which versions are in an answer, until their rows are read. Half a million of them may wait for
 //! a slow client, so that all but the first are packed.
 
-use crate::row::{kv_len, put_varint, varint};
+use crate::row::kv_len;
 use crate::version_chain::KeyVersion;
 use rusd_base::ids::Revision;
+use rusd_base::varint::{put_varint, take_varint};
 use std::collections::VecDeque;
 
 /// Versions that are kept as they come: most answers have no more.
@@ -108,7 +109,7 @@ impl Versions {
         }
         let block = self.blocks.front()?;
         let mut rest = &block.packed[block.read..];
-        let mut next = || varint(&mut rest).unwrap_or_default();
+        let mut next = || take_varint(&mut rest).unwrap_or_default();
         let (below, sub, bytes) = (next() as i64, next() as i64, next() as u32);
         let revision = Revision { main: self.at - below, sub };
         let read = block.packed.len() - rest.len();

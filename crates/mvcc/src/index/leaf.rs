@@ -2,9 +2,9 @@
 //! puts another into its place, and readers go on with the one that they have.
 
 use super::record::Record;
-use crate::row::{put_varint, varint, varint_len};
 use crate::version_chain::Older;
 use bytes::Bytes;
+use rusd_base::varint::{put_varint, take_varint, varint_len};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -140,7 +140,7 @@ impl Leaf {
     /// The rest of a key, and its packed versions.
     fn part(&self, at: usize) -> (&[u8], &[u8]) {
         let mut part = &self.bytes[self.places[at] as usize..self.places[at + 1] as usize];
-        let len = varint(&mut part).unwrap_or_default() as usize;
+        let len = take_varint(&mut part).unwrap_or_default() as usize;
         part.split_at(len)
     }
 

@@ -1,9 +1,10 @@
 //! What the index knows of one key: its newest version in full, and revision and length of those
 //! before it. All of that is packed into some bytes per version.
 
-use crate::row::{put_sized, put_varint, varint};
+use crate::row::put_sized;
 use crate::version_chain::{KeyVersion, Older};
 use rusd_base::ids::Revision;
+use rusd_base::varint::{put_varint, take_varint};
 use std::iter;
 use std::sync::Arc;
 
@@ -93,8 +94,8 @@ fn put_older(packed: &mut Vec<u8>, next_main: i64, version: KeyVersion) {
 
 /// Takes the next version from the front, that before one with this main revision.
 fn older_version(main: &mut i64, rest: &mut &[u8]) -> Option<KeyVersion> {
-    *main -= varint(rest)? as i64;
-    let (sub, bytes) = (varint(rest)? as i64, varint(rest)? as u32);
+    *main -= take_varint(rest)? as i64;
+    let (sub, bytes) = (take_varint(rest)? as i64, take_varint(rest)? as u32);
     Some(KeyVersion { revision: Revision { main: *main, sub }, tombstone: bytes == 0, bytes })
 }
 
@@ -111,7 +112,7 @@ impl<'a> Record<'a> {
     /// Whether the key lives, and since when: the revision of its last creation or deletion.
     pub(super) fn life(self) -> (bool, i64) {
         let mut rest = self.packed;
-        let mut next = || varint(&mut rest).unwrap_or_default() as i64;
+        let mut next = || take_varint(&mut rest).unwrap_or_default() as i64;
         match (next(), next(), next()) {
             (main, _, 0) => (false, main),
             (main, ..) => (true, main - next()),
@@ -121,7 +122,7 @@ impl<'a> Record<'a> {
     /// The newest version, and what is packed behind it.
     fn split(self) -> (Head, &'a [u8]) {
         let mut rest = self.packed;
-        let mut next = || varint(&mut rest).unwrap_or_default();
+        let mut next = || take_varint(&mut rest).unwrap_or_default();
         let revision = Revision { main: next() as i64, sub: next() as i64 };
         let bytes = next() as u32;
         if bytes == 0 {

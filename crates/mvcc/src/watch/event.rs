@@ -1,7 +1,8 @@
 //! A watch event, encoded once for all who receive it.
 
-use crate::row::{Row, put_varint};
+use crate::row::Row;
 use bytes::Bytes;
+use rusd_base::varint::put_varint;
 use std::sync::OnceLock;
 
 /// Tags of `mvccpb.Event`: type (a varint), kv and prev_kv (messages).

@@ -3,6 +3,7 @@
 
 use super::Metadata;
 use bytes::Bytes;
+use rusd_base::varint::{put_varint, take_varint, varint_len};
 use rusd_pb::raftpb::{ConfState, Entry, HardState};
 
 /// Length field in front of every record.
@@ -55,18 +56,6 @@ pub(super) fn padding(length: usize) -> usize {
     (ALIGN - length % ALIGN) % ALIGN
 }
 
-fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
-
-fn varint_len(value: u64) -> usize {
-    (64 - (value | 1).leading_zeros() as usize).div_ceil(7)
-}
-
 fn put_field(out: &mut Vec<u8>, number: u64, value: u64) {
     put_varint(out, number << 3);
     put_varint(out, value);
@@ -74,19 +63,10 @@ fn put_field(out: &mut Vec<u8>, number: u64, value: u64) {
 
 /// Reads a varint at `at`, moving it on; `None` when it is cut short or too long.
 fn varint(buf: &[u8], at: &mut usize) -> Option<u64> {
-    let mut value = 0u64;
-    for shift in (0..70).step_by(7) {
-        let byte = *buf.get(*at)?;
-        *at += 1;
-        if shift == 63 && byte > 1 {
-            return None;
-        }
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(value);
-        }
-    }
-    None
+    let mut rest = buf.get(*at..)?;
+    let value = take_varint(&mut rest);
+    *at = buf.len() - rest.len();
+    value
 }
 
 /// Walks the fields of a message; `visit` gets (number, varint value, bytes). `None` if malformed.
