@@ -21,6 +21,7 @@ on() { # VERSION, OR NOTHING; SERVER; CASE
 same=0 differ=0 known=0
 for case in "$@"; do
   case=${case%.sh}.sh
+  [ -f "$case" ] || { echo "field.sh: there is no case ${case%.sh}" >&2; exit 2; }
   version=$(sed -n 's/^# etcd: //p' "$case") real=$etcd
   if [ -n "$version" ]; then
     real=$(find "$root/e2e/bin" -maxdepth 1 -name "etcd-$version.*" | sort -V | tail -n 1)

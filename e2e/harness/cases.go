@@ -10,7 +10,7 @@ import (
 
 // Cases are taken one after the other, whether one fails or not.
 type Cases struct {
-	only        *string
+	only        *Filter
 	ran, failed int
 }
 
@@ -19,7 +19,7 @@ func (f *Flags) Cases() *Cases { return &Cases{only: f.Only("cases")} }
 
 // Run takes the steps of a case if it is wanted, and says how it went.
 func (c *Cases) Run(name string, steps func()) {
-	if !strings.Contains(name, *c.only) {
+	if !c.only.Matches(name) {
 		return
 	}
 	c.ran++

@@ -45,6 +45,7 @@ func (p Program) Unless(without string) Program {
 
 // Flags are a judge's: its programs, --keep-logs, and those that it adds before it calls Parse.
 type Flags struct {
+	filter *Filter
 	*flag.FlagSet
 	command Command
 	args    []string
@@ -135,6 +136,29 @@ func (f *Flags) Seeds(usually int) func(play func(seed int64) string) {
 }
 
 // Only adds --only.
-func (f *Flags) Only(what string) *string {
-	return f.String("only", "", "only "+what+" whose name contains this")
+func (f *Flags) Only(what string) *Filter {
+	f.filter = &Filter{}
+	f.StringVar(&f.filter.Text, "only", "", "only "+what+" whose name contains this")
+	return f.filter
+}
+
+// Filter selects parts of a test by name.
+type Filter struct {
+	// Text is what a name must contain.
+	Text    string
+	matched bool
+}
+
+// Matches tells whether the part of this name is to run.
+func (f *Filter) Matches(name string) bool {
+	matches := strings.Contains(name, f.Text)
+	f.matched = f.matched || matches
+	return matches
+}
+
+// RequireMatch fails if --only was given and selected nothing, so that a misspelt name does not pass.
+func (f *Flags) RequireMatch() {
+	if f.filter != nil && f.filter.Text != "" && !f.filter.matched {
+		step.Failf("nothing matches --only %q", f.filter.Text)
+	}
 }

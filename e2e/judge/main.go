@@ -133,6 +133,7 @@ func main() {
 	if err := step.Try(func() {
 		defer harness.Cleanup()
 		command.Run(flags)
+		flags.RequireMatch()
 		if !command.Damages {
 			harness.NoFalseAlarm()
 		}

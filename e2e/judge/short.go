@@ -35,7 +35,7 @@ func runShort(f *harness.Flags) {
 	self := step.Get(os.Executable())
 	began, ran, failed := time.Now(), 0, 0
 	for i, s := range short {
-		if !strings.Contains(s.name, *only) {
+		if !only.Matches(s.name) {
 			continue
 		}
 		ran++

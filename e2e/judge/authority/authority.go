@@ -1,4 +1,4 @@
-// Package authority has a cluster change its authority under load, by the steps of docs/operations.md.
+// Package authority has a cluster change its authority under load, by the steps of docs/operations/cluster.md.
 package authority
 
 import (

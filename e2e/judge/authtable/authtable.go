@@ -101,14 +101,15 @@ type side struct {
 }
 
 type options struct {
-	programs   *harness.Flags
-	only, mode string
-	list       bool
+	programs *harness.Flags
+	only     *harness.Filter
+	mode     string
+	list     bool
 }
 
 func run(f *harness.Flags) {
 	var o options
-	f.StringVar(&o.only, "only", "", "only lines whose name contains this")
+	o.only = f.Only("lines")
 	f.StringVar(&o.mode, "mode", "", "simple, jwt or cert: how callers say who they are (default: all three in turn)")
 	f.BoolVar(&o.list, "list", false, "print the whole table with the reference's answers")
 	f.Parse()
@@ -125,7 +126,7 @@ func run(f *harness.Flags) {
 			total, rows = total+n, rows+r
 		})
 	}
-	if f.Rusd != f.Etcd && o.only == "" && len(modes) == 3 {
+	if f.Rusd != f.Etcd && o.only.Text == "" && len(modes) == 3 {
 		for i, k := range allowedDifferences {
 			if !used[i] {
 				fmt.Printf("STALE: rusd answers as etcd does where a difference is listed: %s as %s (%s)\n", k.row, k.callers, k.why)
@@ -149,7 +150,7 @@ func runMode(o *options, used map[int]bool) (differences, compared int) {
 	start := time.Now()
 	lines, perMethod, judged := allRows(), map[string]int{}, answers{}
 	for i, line := range lines {
-		if !strings.Contains(line.name, o.only) {
+		if !o.only.Matches(line.name) {
 			continue
 		}
 		// All forms of a call with one kind of token; with the others, enough of each call.

@@ -48,7 +48,7 @@ type options struct {
 	rss    int64
 	health time.Duration
 	poison bool
-	only   string
+	only   *harness.Filter
 }
 
 func run(f *harness.Flags) {
@@ -57,7 +57,7 @@ func run(f *harness.Flags) {
 	rss := f.Int64("rss-mib", 1024, "the server's RSS must stay below")
 	f.DurationVar(&o.health, "health", 2*time.Second, "a put and a get after each case must answer within")
 	f.BoolVar(&o.poison, "poison", false, "at the end also propose an undecodable entry as a peer (real etcd never recovers from it)")
-	f.StringVar(&o.only, "only", "", "only cases whose name contains this")
+	o.only = f.Only("cases")
 	f.Parse()
 	o.rss = *rss << 20
 	// Said explicitly, so that the servers inherit it.
@@ -117,7 +117,7 @@ func (b *suite) stop() {
 // one runs a case and then asks for a put and a get on every node. What the
 // case returns is compared with etcd's when it is not empty.
 func (b *suite) one(name string, fresh func(), f func() string) {
-	if b.o.only != "" && !strings.Contains(name, b.o.only) {
+	if !b.o.only.Matches(name) {
 		return
 	}
 	if b.nodes == nil {

@@ -69,7 +69,7 @@ func run(f *harness.Flags) {
 
 	played := 0
 	for _, s := range c.scenes(*errors) {
-		if strings.Contains(s.name, *only) {
+		if only.Matches(s.name) {
 			step.During(s.name, func() { c.play(s, played%2 == 0) })
 			played++
 		}
@@ -86,7 +86,7 @@ func run(f *harness.Flags) {
 		step.Failf("%d violations, the first: %s", len(violated), violated[0])
 	}
 	// Without load and watcher: a member that applies wrongly answers wrongly until it is found out.
-	if name := "a planted difference"; strings.Contains(name, *only) {
+	if name := "a planted difference"; only.Matches(name) {
 		step.During(name, c.plant)
 	}
 	for _, n := range c.nodes[1:] {

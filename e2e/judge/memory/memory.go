@@ -123,7 +123,7 @@ func run(f *harness.Flags) {
 	results := make([]told, len(callers))
 	var all sync.WaitGroup
 	for i, c := range callers {
-		if !strings.Contains(c.name, *only) {
+		if !only.Matches(c.name) {
 			continue
 		}
 		for number := range c.count {
