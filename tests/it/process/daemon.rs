@@ -27,18 +27,19 @@ use tonic::transport::{Channel, Endpoint};
 
 /// Ports are looked for from here on: below the range from which the system draws those of outgoing
 /// connections, which could take one between two lives of a member.
-const PORT_FIRST: u16 = 23_000;
-const PORT_LAST: u16 = 23_999;
+const PORT_FIRST: u16 = 10_000;
+/// A run keeps to one block, chosen by its process id, so that two runs rarely meet.
+const PORT_BLOCKS: u32 = 5;
+const PORTS_PER_BLOCK: u16 = 2_000;
 /// Generous: the machine may be busy.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A port of this machine that nobody listens on.
 pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    let span = PORT_LAST - PORT_FIRST + 1;
-    let start = (std::process::id() % 89) as u16 * 11;
-    for _ in 0..span {
-        let port = PORT_FIRST + (start + NEXT.fetch_add(1, Ordering::Relaxed)) % span;
+    let first = PORT_FIRST + (std::process::id() % PORT_BLOCKS) as u16 * PORTS_PER_BLOCK;
+    for _ in 0..PORTS_PER_BLOCK {
+        let port = first + NEXT.fetch_add(1, Ordering::Relaxed) % PORTS_PER_BLOCK;
         if TcpListener::bind(("127.0.0.1", port)).is_ok() {
             return port;
         }
