@@ -9,15 +9,24 @@ N ?= 3
 NAME ?=
 ARGS ?=
 SECONDS ?= 60
-FUZZ := storage::fuzz::snap_files storage::wal::fuzz::logs storage::bbolt::fuzz::bbolt_files \
-	transport::listen::requests::tests::frames_that_nobody_wrote
+CRATE ?=
+# PACKAGE/TEST
+FUZZ := storage/fuzz::snap_files storage/wal::fuzz::logs bbolt/fuzz::bbolt_files \
+	transport/listen::requests::tests::frames_that_nobody_wrote
 COMPAT := scripts/etcd-e2e-compat.sh
+CARGO_TEST := scripts/cargo-test.sh
+DEBUG_BINARY := $${CARGO_TARGET_DIR:-$(CURDIR)/target}/debug/rusd
+# The integration tests mostly wait for servers, so more of them run at once than there are CPUs.
+RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc))))
+export RUST_TEST_THREADS
 
 .DEFAULT_GOAL := help
-.PHONY: help build release packages installs operations check test unit it sim e2e diff field kill mixed chaos door random-ops power-cut judge judges clients patroni kubernetes bench fuzz cluster run fmt lint fix verify clean ci
+.PHONY: help build release packages installs operations check test unit it sim e2e diff deploy-test \
+	kill mixed chaos swap-test random-ops power-cut e2e-run e2e-short clients patroni kubernetes \
+	bench fuzz cluster run fmt lint fix verify clean ci field door judge judges
 
-help: ## List the verbs
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+help: ## List the targets
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: ## Build for debugging
 	cargo build --locked
@@ -31,25 +40,25 @@ packages: ## Build a tar archive, a Debian package and a container image in targ
 installs: ## Install each package on an empty machine, use it, and go back to etcd: NAME=test, as root
 	packages/test/packages.py $(NAME)
 
-operations: ## Run the commands of docs/operations.md as they stand: NAME="first words of a section", as root
+operations: ## Run the commands of docs/operations/ as they stand: NAME=scenario, as root
 	packages/test/operations.py $(if $(NAME),"$(NAME)")
 
 check: ## Type-check everything, tests included
 	cargo check --locked --workspace --all-targets
 
 test: ## All Rust tests, then tiers 1 and 2 of etcd's suite against the ledger
-	cargo test --locked
+	$(CARGO_TEST) --no-fail-fast
 	cd e2e && go test ./...
-	$(COMPAT) --binary "$${CARGO_TARGET_DIR:-$(CURDIR)/target}/debug/rusd" --tier 1 --tier 2 $(ARGS)
+	$(COMPAT) --binary "$(DEBUG_BINARY)" --tier 1 --tier 2 $(ARGS)
 
-unit: ## Unit tests only
-	cargo test --locked --lib
+unit: ## Unit tests: CRATE=mvcc for one of crates/, RUN=part of a name
+	$(CARGO_TEST) --lib $(if $(CRATE),--package rusd-$(CRATE)) $(RUN)
 
-it: ## Integration tests only
-	cargo test --locked --test it
+it: ## Integration tests, which start servers: RUN=part of a name
+	$(CARGO_TEST) --test it --test tidy $(RUN)
 
 sim: ## The simulation: SEED= alone tells one seed, SEEDS= plays so many from SEED on, BUG=
-	$(if $(SEEDS),SEEDS=$(SEEDS)) $(if $(BUG),BUG=$(BUG)) SEED=$(SEED) cargo test --locked --profile quick --test sim -- no_seed --nocapture
+	$(if $(SEEDS),SEEDS=$(SEEDS)) $(if $(BUG),BUG=$(BUG)) SEED=$(SEED) $(CARGO_TEST) --profile quick --package rusd-sim -- no_seed --nocapture
 
 e2e: ## etcd's suite: TIER=1..6 (several: "1 2"), RUN=regex, SUITE=3.6 or 3.7, ARGS=more options
 	$(COMPAT) $(if $(SUITE),--suite $(SUITE)) $(foreach t,$(TIER),--tier $(t)) $(if $(RUN),--run '$(RUN)') $(ARGS)
@@ -57,7 +66,7 @@ e2e: ## etcd's suite: TIER=1..6 (several: "1 2"), RUN=regex, SUITE=3.6 or 3.7, A
 diff: ## One random history sent to rusd and etcd: SEED= OPS= ARGS=
 	scripts/judge.sh diff --seed $(SEED) --ops $(OPS) $(ARGS)
 
-field: ## Servers as people start them, on etcd and on rusd: what differs. NAME=case, as root
+deploy-test: ## Servers as people start them, on etcd and on rusd: what differs. NAME=case, as root
 	scripts/field.sh $(NAME)
 
 kill: ## Kill rounds under concurrent writers: ARGS=
@@ -69,7 +78,7 @@ mixed: ## One cluster of rusd and real etcd: ARGS=
 chaos: ## Kills, pauses, broken links, replaced members; linearizability checked: ARGS="--minutes 10 --members 5"
 	scripts/judge.sh chaos $(ARGS)
 
-door: ## etcd and rusd in turns on one directory, by SIGKILL: ARGS=
+swap-test: ## etcd and rusd in turns on one directory, by SIGKILL: ARGS=
 	scripts/judge.sh door $(ARGS)
 
 random-ops: ## Random restarts, swaps, membership changes, full disks, copies and restores: SEED= SEEDS= ARGS="--jobs 8"
@@ -78,10 +87,10 @@ random-ops: ## Random restarts, swaps, membership changes, full disks, copies an
 power-cut: ## Power cuts on ext4 and XFS lose no acknowledged write: SEED= ARGS="--cuts 300", as root
 	scripts/judge.sh power-cut --seed $(SEED) $(ARGS)
 
-judge: ## Any judge: NAME=watch ARGS=; without a name, what judges there are
+e2e-run: ## One end-to-end test: NAME=watch ARGS=; without a name, lists them
 	scripts/judge.sh $(NAME) $(ARGS)
 
-judges: ## Those of the judges that end within half a minute, a line each: ARGS=
+e2e-short: ## The end-to-end tests that take under half a minute each: ARGS=
 	scripts/judge.sh short $(ARGS)
 
 clients: ## Client libraries of Python, Node and Java on etcd and on rusd: NAME=python, gateway, v2, node or java, as root
@@ -96,27 +105,29 @@ kubernetes: ## API servers of Kubernetes on rusd, with kills: ARGS="--only 1.37"
 bench: ## etcd's benchmark against rusd and etcd in turn: ARGS="--quick", "--against 3.7" or "--beside PROGRAM"
 	scripts/bench.sh $(ARGS)
 
-fuzz: ## Bytes that nobody wrote, to the readers of WAL, .snap and bbolt files and of requests: SECONDS=60 each
+fuzz: ## Random input to the readers of WAL, .snap and bbolt files and of requests: SECONDS=60 each
 	for test in $(FUZZ); do \
-		RUSD_FUZZ_SECONDS=$(SECONDS) cargo test --locked --lib -- --exact --nocapture $$test || exit 1; \
+		RUSD_FUZZ_SECONDS=$(SECONDS) $(CARGO_TEST) --lib --package rusd-$${test%/*} -- --exact --nocapture $${test#*/} || exit 1; \
 	done
 
 cluster: ## A local cluster of N=3 members, until Ctrl-C
-	cargo build --profile quick --locked
+	cargo build --locked
 	scripts/cluster.sh $(N) $(ARGS)
 
 run: ## One member on 2379/2380, data in default.etcd: ARGS=
-	@echo "This is the quick build. To benchmark or deploy, use cargo build --release or make release."
-	cargo run --profile quick --locked -- $(ARGS)
+	@echo "This build is unoptimised: do not benchmark it. Use cargo build --release or make release."
+	cargo run --locked -- $(ARGS)
 
 fmt: ## Format
 	cargo fmt --all
 	gofmt -w e2e
 
-lint: ## Formatting and clippy, warnings are errors; shellcheck and go vet where there
+lint: ## rustfmt, clippy, gofmt, go vet, ruff and mypy; shellcheck if it is installed
 	cargo fmt --all --check
 	cargo clippy --locked --workspace --all-targets -- -D warnings
-	if command -v go >/dev/null; then cd e2e && go vet ./...; fi
+	@unformatted=$$(gofmt -l e2e); test -z "$$unformatted" || { echo "not formatted: $$unformatted"; exit 1; }
+	cd e2e && go vet ./...
+	scripts/lint-python.sh
 	if command -v shellcheck >/dev/null; then shellcheck -x scripts/*.sh .ci/run packages/test/boot.sh packages/debian/p*; fi
 
 fix: ## Apply clippy's suggestions and format
@@ -131,3 +142,9 @@ clean: ## Remove what was built
 
 ci: ## What CI runs
 	.ci/run
+
+# Former names.
+door: swap-test
+field: deploy-test
+judge: e2e-run
+judges: e2e-short

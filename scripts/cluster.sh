@@ -6,7 +6,7 @@ set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 n=${1:-3}
 shift || true
-binary=${BINARY:-$root/target/quick/rusd}
+binary=${BINARY:-${CARGO_TARGET_DIR:-$root/target}/debug/rusd}
 if ! [[ $n =~ ^[1-9]$ ]]; then
   echo "cluster.sh: N must be 1 to 9, not $n" >&2
   exit 2

@@ -3,7 +3,7 @@
 # between it serves a load, from which the compiler learns which code is worth its while
 # (profile-guided optimisation). That counts most at a moderate load, where each request finds its code
 # gone from the processor's caches: what is hot then lies together. The C library is linked into the
-# program, so that it starts on every Linux; names it then looks up itself (src/transport/addresses.rs).
+# program, so that it starts on every Linux; names it then looks up itself (crates/transport).
 # usage: scripts/release.sh
 set -euo pipefail
 

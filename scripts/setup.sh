@@ -5,6 +5,8 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # shellcheck source=scripts/prerequisites.sh
 source scripts/prerequisites.sh
+# An earlier run may have installed rustup.
+PATH=$PATH:$HOME/.cargo/bin
 verb=${1:?which verb of the Makefile? Such as: scripts/setup.sh run}
 
 packages=()
@@ -40,6 +42,9 @@ want cc gcc libc6-dev
 want curl curl ca-certificates
 if [[ $verb != run ]]; then has_go || packages+=(golang-go); fi
 if [[ $verb == packages ]]; then want python3 python3; fi
+if [[ $verb == lint || $verb == verify ]]; then
+  python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
+fi
 if [[ $verb == power-cut ]]; then
   want mkfs.ext4 e2fsprogs
   want mkfs.xfs xfsprogs
@@ -57,6 +62,15 @@ if command -v apt-get >/dev/null; then
   if [[ $verb == release || $verb == packages ]] && ! llvm_profdata >/dev/null; then
     apt_get update
     install "llvm-$(llvm_version)"
+  fi
+fi
+
+if [[ $verb == lint || $verb == verify ]] && ! { cargo fmt --version && cargo clippy --version; } &>/dev/null; then
+  if command -v rustup >/dev/null; then
+    rustup component add rustfmt clippy
+  elif command -v apt-get >/dev/null; then
+    apt_get update
+    if [[ $(packaged_rust) == cargo-web ]]; then install rustfmt-web rust-web-clippy; else install rustfmt rust-clippy; fi
   fi
 fi
 
