@@ -4,10 +4,10 @@
 //! the store's history, as those do whose client is slow.
 
 use actix::{Message, Recipient};
-use parking_lot::Mutex;
 use rusd_base::limits::{EVENT_OVERHEAD_BYTES, WATCH_FEED_BYTES_MAX};
 use rusd_state::apply;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::SeqCst};
 
 pub(super) type Batch = Vec<(i64, Vec<apply::Event>)>;
 
@@ -15,12 +15,12 @@ pub(super) type Batch = Vec<(i64, Vec<apply::Event>)>;
 /// gives them back if they have to go by the queue. It waits for nobody.
 pub type AtOnce = Arc<dyn Fn(Batch) -> Result<Option<Fed>, Batch> + Send + Sync>;
 
-/// What is on its way. Locked for a moment by both ends.
+/// The state of the queue that both ends share. Only StoreActor adds to it.
 #[derive(Default)]
 struct Queue {
-    bytes: usize,
-    /// Events up to this revision are not told; the hub has yet to learn it.
-    skipped: Option<i64>,
+    bytes: AtomicUsize,
+    /// Events up to this revision were dropped, and the hub has yet to learn it; 0 if none were.
+    skipped: AtomicI64,
 }
 
 /// What StoreActor tells WatchHub.
@@ -46,7 +46,7 @@ pub enum Fed {
 pub struct Feed {
     hub: Recipient<Fed>,
     at_once: AtOnce,
-    queue: Arc<Mutex<Queue>>,
+    queue: Arc<Queue>,
 }
 
 /// The store moved to each of these revisions by these changes.
@@ -58,22 +58,22 @@ pub struct Events {
 /// Room in the queue, free again when the events are taken up.
 struct Held {
     bytes: usize,
-    queue: Arc<Mutex<Queue>>,
+    queue: Arc<Queue>,
 }
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.queue.lock().bytes -= self.bytes;
+        self.queue.bytes.fetch_sub(self.bytes, SeqCst);
     }
 }
 
 /// Some events are not told.
-pub struct Skipped(Arc<Mutex<Queue>>);
+pub struct Skipped(Arc<Queue>);
 
 impl Skipped {
     /// The revision after which they are told again.
     pub(super) fn take(&self) -> Option<i64> {
-        self.0.lock().skipped.take()
+        Some(self.0.skipped.swap(0, SeqCst)).filter(|revision| *revision != 0)
     }
 }
 
@@ -90,33 +90,30 @@ impl Feed {
     /// Tells events, or that there were some.
     pub fn tell(&self, batch: Batch) {
         let Some(&(revision, _)) = batch.last() else { return };
-        // IMPORTANT: nothing is told behind a gap before the hub knows of the gap, here and below.
-        let has_gap = self.queue.lock().skipped.is_some();
-        let told = if has_gap { Err(batch) } else { (self.at_once)(batch) };
-        let batch = match told {
+        // Once events have been dropped, deliver no later ones, inline or queued, until WatchHub
+        // has handled `Skipped`. Otherwise watchers would miss revisions without noticing.
+        if self.queue.skipped.load(SeqCst) != 0 {
+            return self.skip_to(revision);
+        }
+        let batch = match (self.at_once)(batch) {
             Ok(left) => return left.into_iter().for_each(|left| self.hub.do_send(left)),
             Err(batch) => batch,
         };
         let events = batch.iter().flat_map(|(_, events)| events);
         let bytes = events.map(|event| event.kv.len() + EVENT_OVERHEAD_BYTES).sum::<usize>();
-        {
-            let mut queue = self.queue.lock();
-            // One batch always fits, however large.
-            let fits = queue.bytes == 0 || queue.bytes + bytes <= WATCH_FEED_BYTES_MAX;
-            if queue.skipped.is_none() && fits {
-                queue.bytes += bytes;
-                let _held = Held { bytes, queue: self.queue.clone() };
-                drop(queue);
-                return self.hub.do_send(Fed::Events(Events { batch, _held }));
-            }
+        let queued = self.queue.bytes.load(SeqCst);
+        // One batch always fits, however large.
+        if queued != 0 && queued + bytes > WATCH_FEED_BYTES_MAX {
+            return self.skip_to(revision);
         }
-        self.skip_to(revision);
+        self.queue.bytes.fetch_add(bytes, SeqCst);
+        let _held = Held { bytes, queue: self.queue.clone() };
+        self.hub.do_send(Fed::Events(Events { batch, _held }));
     }
 
-    /// What led to `revision` is in no event.
+    /// Reports that the changes up to `revision`, which is at least 1, are in no event.
     pub fn skip_to(&self, revision: i64) {
-        let is_told = self.queue.lock().skipped.replace(revision).is_some();
-        if !is_told {
+        if self.queue.skipped.swap(revision, SeqCst) == 0 {
             self.hub.do_send(Fed::Skipped(Skipped(self.queue.clone())));
         }
     }
@@ -124,6 +121,6 @@ impl Feed {
     /// Bytes on their way.
     #[cfg(test)]
     pub(super) fn bytes(&self) -> usize {
-        self.queue.lock().bytes
+        self.queue.bytes.load(SeqCst)
     }
 }

@@ -29,7 +29,9 @@ pub struct Published {
     /// The newest term in which this member led when it applied the term's empty entry.
     promoted: AtomicU64,
     promotion: Notify,
+    /// For callers that wait for an index. Reading it takes a lock, so responses use the copy.
     applied: watch::Sender<u64>,
+    applied_index: AtomicU64,
     applied_term: AtomicU64,
     /// The newest revision whose compaction is complete.
     compacted: watch::Sender<i64>,
@@ -94,6 +96,7 @@ impl Published {
             promoted: AtomicU64::new(0),
             promotion: Notify::new(),
             applied: watch::Sender::new(applied),
+            applied_index: AtomicU64::new(applied),
             applied_term: AtomicU64::new(0),
             compacted: watch::Sender::new(i64::MIN),
             members: ArcSwap::from_pointee(members),
@@ -226,7 +229,7 @@ impl Published {
 
     /// Index of the newest applied entry.
     pub fn applied_index(&self) -> u64 {
-        *self.applied.borrow()
+        self.applied_index.load(Ordering::Acquire)
     }
 
     /// An index that everything committed before the call lies at or below.
@@ -251,6 +254,7 @@ impl Published {
     /// StoreActor only, and once before it is there.
     pub fn publish_applied(&self, index: u64, term: u64) {
         self.applied_term.store(term, Ordering::Release);
+        self.applied_index.store(index, Ordering::Release);
         self.applied.send_replace(index);
     }
 

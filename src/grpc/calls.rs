@@ -1,10 +1,10 @@
 //! Counts gRPC calls for `/metrics`: every counter of a method is found once, at the start.
 
 use super::observer::{Observer, Took};
-use parking_lot::RwLock;
 use prometheus::{Histogram, IntCounter};
 use rusd_obs::metrics::{GRPC_CODES, metrics};
 use rusd_pb::methods::{self, Kind, Method};
+use std::sync::OnceLock;
 use std::time::Duration;
 use tonic::Code;
 
@@ -28,6 +28,14 @@ struct Version {
     stream: IntCounter,
 }
 
+impl Version {
+    fn new(name: &str) -> Version {
+        let [unary, stream] = ["unary", "stream"]
+            .map(|kind| metrics().client_requests.with_label_values(&[kind, name]));
+        Version { name: name.to_owned(), unary, stream }
+    }
+}
+
 /// The observer of the client port.
 pub struct Calls {
     /// By [`Method::index`].
@@ -39,8 +47,10 @@ pub struct Calls {
     slow: Option<Duration>,
     received_bytes: IntCounter,
     sent_bytes: IntCounter,
-    /// Grows with the first call of a version, and is read by all others.
-    versions: RwLock<Vec<Version>>,
+    /// Filled from the front, by the first call of each version.
+    versions: Box<[OnceLock<Version>]>,
+    /// Counts the versions that found no slot.
+    other_versions: OnceLock<Version>,
 }
 
 impl Calls {
@@ -72,32 +82,23 @@ impl Calls {
             slow,
             received_bytes: metrics.client_grpc_received_bytes.clone(),
             sent_bytes: metrics.client_grpc_sent_bytes.clone(),
-            versions: RwLock::default(),
+            versions: (0..CLIENT_VERSIONS_MAX).map(|_| OnceLock::new()).collect(),
+            other_versions: OnceLock::new(),
         }
     }
 
-    fn add_version(&self, name: &str) -> (IntCounter, IntCounter) {
-        let mut versions = self.versions.write();
-        let name = if versions.len() < CLIENT_VERSIONS_MAX { name } else { "unknown" };
-        let [unary, stream] = ["unary", "stream"]
-            .map(|kind| metrics().client_requests.with_label_values(&[kind, name]));
-        if versions.len() < CLIENT_VERSIONS_MAX {
-            let (unary, stream) = (unary.clone(), stream.clone());
-            versions.push(Version { name: name.to_owned(), unary, stream });
-        }
-        (unary, stream)
+    /// The counters of a client version, which are created by its first call.
+    fn version(&self, name: &str) -> &Version {
+        let mut known = self.versions.iter().map(|slot| slot.get_or_init(|| Version::new(name)));
+        let found = known.find(|known| known.name == name);
+        found.unwrap_or_else(|| self.other_versions.get_or_init(|| Version::new("unknown")))
     }
 }
 
 impl Observer for Calls {
     fn client_request(&self, kind: &'static str, version: &str) {
-        let found = {
-            let versions = self.versions.read();
-            let known = versions.iter().find(|known| known.name == version);
-            known.map(|known| (known.unary.clone(), known.stream.clone()))
-        };
-        let (unary, stream) = found.unwrap_or_else(|| self.add_version(version));
-        if kind == "unary" { unary.inc() } else { stream.inc() }
+        let version = self.version(version);
+        if kind == "unary" { version.unary.inc() } else { version.stream.inc() }
     }
 
     fn started(&self, method: &'static Method) {
@@ -147,5 +148,21 @@ impl Observer for Calls {
     fn msg_sent(&self, method: &'static Method, bytes: usize) {
         self.methods[method.index].sent.inc();
         self.sent_bytes.inc_by(bytes as u64);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn client_versions_beyond_the_bound_count_as_unknown() {
+        let calls = Calls::at_zero(false, None);
+        for _ in 0..2 {
+            for name in (0..CLIENT_VERSIONS_MAX).map(|number| format!("test-{number}")) {
+                assert_eq!(calls.version(&name).name, name);
+            }
+        }
+        assert_eq!(calls.version("one more").name, "unknown");
     }
 }

@@ -29,6 +29,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwap;
 use http::{HeaderMap, HeaderValue};
 use parking_lot::RwLock;
 use tokio::runtime::Handle;
@@ -154,6 +155,8 @@ pub struct Transport {
 struct Inner {
     context: Arc<Context>,
     state: RwLock<Roster>,
+    /// A copy of `state.peers`, so that sending to a member takes no lock on the roster.
+    routes: ArcSwap<HashMap<MemberId, Arc<Peer>>>,
 }
 
 /// What every task of the transport shares.
@@ -194,7 +197,13 @@ impl Transport {
         let receiving = Semaphore::new(receive::RECEIVING_MAX);
         let context =
             Arc::new(Context { config, sink, runtime, receiving, traffic: OnceLock::new() });
-        Transport { inner: Arc::new(Inner { context, state: RwLock::default() }) }
+        Transport {
+            inner: Arc::new(Inner {
+                context,
+                state: RwLock::default(),
+                routes: ArcSwap::default(),
+            }),
+        }
     }
 
     /// Counts from now on what members tell each other.
@@ -250,6 +259,7 @@ impl Transport {
         let shown: Vec<_> = urls.iter().map(ToString::to_string).collect();
         let peer = Peer::start(Arc::clone(&self.inner.context), id, urls);
         state.peers.insert(id, Arc::new(peer));
+        self.inner.routes.store(Arc::new(state.peers.clone()));
         tracing::info!(
             "local-member-id" = %self.inner.context.config.local,
             "remote-peer-id" = %id,
@@ -260,7 +270,12 @@ impl Transport {
 
     /// Closes the streams of `id` and forgets it.
     pub fn remove_peer(&self, id: MemberId) {
-        let removed = self.inner.state.write().peers.remove(&id);
+        let removed = {
+            let mut state = self.inner.state.write();
+            let removed = state.peers.remove(&id);
+            self.inner.routes.store(Arc::new(state.peers.clone()));
+            removed
+        };
         if let Some(peer) = removed {
             peer.remove();
             self.traffic().inspect(|traffic| traffic.forget(id));
@@ -291,16 +306,16 @@ impl Transport {
     /// Queues each message for its receiver and never blocks. A full queue drops the message and
     /// tells the sink that the peer is unreachable.
     pub fn send(&self, messages: Vec<Message>) {
-        let state = self.inner.state.read();
+        let routes = self.inner.routes.load();
         let traffic = self.inner.context.traffic.get();
         for message in messages {
             if let Some(traffic) = traffic {
                 traffic.sent(&message);
             }
             let to = MemberId(message.to);
-            if let Some(peer) = state.peers.get(&to) {
+            if let Some(peer) = routes.get(&to) {
                 peer.send(message);
-            } else if let Some(remote) = state.remotes.get(&to) {
+            } else if let Some(remote) = self.inner.state.read().remotes.get(&to) {
                 remote.send(message);
             } else if message.to != 0 {
                 tracing::debug!(
@@ -346,6 +361,7 @@ impl Transport {
         let (peers, remotes) = {
             let mut state = self.inner.state.write();
             state.stopped = true;
+            self.inner.routes.store(Arc::default());
             (std::mem::take(&mut state.peers), std::mem::take(&mut state.remotes))
         };
         for peer in peers.values() {
@@ -360,7 +376,7 @@ impl Transport {
     }
 
     fn peer(&self, id: MemberId) -> Option<Arc<Peer>> {
-        self.inner.state.read().peers.get(&id).cloned()
+        self.inner.routes.load().get(&id).cloned()
     }
 
     /// Whether `id` is a member, or may be answered as if it were one.

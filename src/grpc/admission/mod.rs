@@ -31,6 +31,7 @@ use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 use policy::{Claim, Policy, Pool};
 use report::Reporter;
+use rusd_base::limits::CHECKPOINT_LAG_BYTES;
 use rusd_base::{backpressure::WatchPool, clock::Clock, pacer::BulkPacer, threads};
 use rusd_mvcc::ReadCost;
 use rusd_transport::app::PeerInfo;
@@ -112,6 +113,7 @@ pub struct Admission {
     /// Locked for one step of the policy, never during I/O or a caller's code. An actor would cost
     /// each write two thread switches.
     state: Mutex<State>,
+    writers: throttle::WriterTracker,
     hasher: RandomState,
     reporter: Reporter,
     runtime: Handle,
@@ -124,7 +126,8 @@ impl Admission {
         let (throttle, listeners, pins) = Default::default();
         let state = Mutex::new(State { policy, throttle, listeners, pins });
         let (hasher, reporter, runtime) = (<_>::default(), Reporter::new(), Handle::current());
-        let admission = Arc::new(Admission { config, state, hasher, reporter, runtime });
+        let writers = throttle::WriterTracker::new(config.clock.now());
+        let admission = Arc::new(Admission { config, state, writers, hasher, reporter, runtime });
         admission.start_timers();
         admission
     }
@@ -168,7 +171,11 @@ impl Admission {
         self.config.pacer.record_foreground();
         let (key, lag) = (self.key(&flow), (self.config.checkpoint_lag)());
         let now = self.config.clock.now();
-        let (delay, is_shared) = self.state.lock().throttle.admit(key, bytes, lag, now);
+        let is_shared = self.writers.is_shared(key, now);
+        let delay = match lag.checked_sub(CHECKPOINT_LAG_BYTES) {
+            Some(excess) => self.state.lock().throttle.delay(key, bytes, excess, now),
+            None => Duration::ZERO,
+        };
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }

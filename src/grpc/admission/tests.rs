@@ -1,7 +1,6 @@
 //! Seeded property tests of the policy. Real clients are in `tests/it/process/admission.rs`.
 
-use super::{policy::*, queue::FlowKey, throttle::WriteThrottle, *};
-use rusd_base::limits::CHECKPOINT_LAG_BYTES;
+use super::{policy::*, queue::FlowKey, throttle::*, *};
 use rusd_testkit::TestRng;
 use rusd_testkit::fuzz::rounds;
 use std::collections::BTreeMap;
@@ -166,19 +165,26 @@ fn proposal_window_holds_back_only_its_own_flow_and_not_for_long() {
 #[test]
 fn throttle_slows_a_flow_as_the_checkpoint_lags() {
     let start = Instant::now();
-    let seconds_per_gib = |lag| {
+    let seconds_per_gib = |excess| {
         let mut throttle = WriteThrottle::default();
-        let write = |now, _| now + throttle.admit((0, 0), MIB, lag, now).0;
+        let write = |now, _| now + throttle.delay((0, 0), MIB, excess, now);
         ((0..=1024).fold(start, write) - start).as_secs_f64().round()
     };
-    let lag = CHECKPOINT_LAG_BYTES;
-    let lags = [lag - 1, lag, lag + 128 * MIB, u64::MAX];
-    assert_eq!(lags.map(seconds_per_gib), [0.0, 16.0, 64.0, 1024.0]);
+    assert_eq!([0, 128 * MIB, u64::MAX].map(seconds_per_gib), [16.0, 64.0, 1024.0]);
 
     let mut throttle = WriteThrottle::default();
-    let last = (0..100).map(|_| throttle.admit((0, 0), MIB, u64::MAX, start)).last();
-    assert_eq!(last, Some((WRITE_WAIT_MAX, false)));
-    assert_eq!(throttle.admit((0, 1), 1000, u64::MAX, start), (Duration::ZERO, true));
+    let last = (0..100).map(|_| throttle.delay((0, 0), MIB, u64::MAX, start)).last();
+    assert_eq!(last, Some(WRITE_WAIT_MAX));
+    assert_eq!(throttle.delay((0, 1), 1000, u64::MAX, start), Duration::ZERO);
+}
+
+#[test]
+fn the_log_is_shared_for_a_while_after_a_second_flow_writes() {
+    let start = Instant::now();
+    let writers = WriterTracker::new(start);
+    let write = |(flow, seconds)| writers.is_shared(flow, start + Duration::from_secs(seconds));
+    let writes = [((2, 4), 0), ((2, 4), 1), ((2, 6), 2), ((2, 6), 11), ((2, 6), 12)];
+    assert_eq!(writes.map(write), [false, false, true, true, false]);
 }
 
 #[test]
