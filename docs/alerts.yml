@@ -1,4 +1,4 @@
-# Prometheus rules for a cluster that is scraped as job "etcd". docs/operations.md says what to do.
+# Prometheus rules for a cluster that is scraped as job "etcd". docs/operations/monitor.md says what to do.
 groups:
   - name: etcd
     rules:

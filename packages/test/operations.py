@@ -1,246 +1,220 @@
 #!/usr/bin/env python3
-"""Runs the commands of docs/operations.md as they stand there, on a Debian with systemd. Needs root.
+"""Follows the pages of docs/operations as written, on Debian hosts with systemd. Needs root.
 
-operations.py [SECTION…]   all sections, or those whose headings begin so
+operations.py [NAME…]   all scenarios, or those whose names begin with a NAME
 """
 
 import re
 import sys
-from collections.abc import Callable, Iterator
+import time
+from collections.abc import Callable
+from pathlib import Path
 
+import kubeadm
 import places
-from machine import HERE, Machine, expect
+from machine import expect
+from manual import ROOT, Manual, booted, sections
 
-ROOT = HERE.parent.parent
-PAGE = ROOT / "docs/operations.md"
-# A container engine inside of a container: no groups of its own, layers on a disk in memory.
+# A container engine inside a container cannot create cgroups.
 ENGINE = {
     "etc/containers/containers.conf": '[containers]\ncgroups = "disabled"\n[engine]\ncgroup_manager = "cgroupfs"\n',
     "etc/containers/policy.json": '{"default": [{"type": "insecureAcceptAnything"}]}\n',
 }
-# No bar that grows.
+# No progress bars.
 QUIET = {"etc/apt/apt.conf.d/quiet": 'quiet "2";\nDpkg::Use-Pty "0";\n'}
-MANIFEST = """apiVersion: v1
-kind: Pod
-metadata:
-  name: etcd
-spec:
-  containers:
-  - name: etcd
-    image: registry.k8s.io/etcd:3.5.16-0
-    imagePullPolicy: IfNotPresent
-    command: [etcd, --data-dir=/var/lib/etcd, --listen-metrics-urls=http://127.0.0.1:2381]
-"""
+SET_UP = "cluster: Three members with TLS"
+HEALTHY = "until etcdctl endpoint health --cluster; do sleep 1; done"
+# The pages restore to "10s ago".
+RESTORE_AGE_SECONDS = 10
 
 
-def sections(text: str) -> Iterator[tuple[str, list[str]]]:
-    """(heading, its commands block by block) in the page's order."""
-    for part in re.split(r"^#+ ", text, flags=re.MULTILINE)[1:]:
-        heading, _, body = part.partition("\n")
-        yield heading, re.findall(r"^```sh\n(.*?)^```$", body, flags=re.MULTILINE | re.DOTALL)
+def serves(manual: Manual, voters: int = 3) -> None:
+    """Each voter has the greeting and accepts a write."""
+    manual.run(HEALTHY)
+    members = manual.run("etcdctl member list")
+    assert len(re.findall(r", started, .*, false$", members, re.MULTILINE)) == voters, members
+    for host in list(manual.hosts)[:voters]:
+        expect(manual.run("etcdctl get greeting; etcdctl put a b", host), "greeting\nhello\nOK")
 
 
-def greeting(machine: Machine) -> None:
-    expect(machine.run("etcdctl get greeting"), "greeting\nhello\n")
+def runs(manual: Manual, package: str) -> None:
+    """The service on every host is this package's, and has the data."""
+    for installed in manual.everywhere("systemctl is-active etcd; dpkg -l rusd etcd-server 2>/dev/null || true"):
+        expect(installed, f"ii  {package} ")
+    for metrics in manual.everywhere("curl -s 127.0.0.1:2381/metrics || curl -s 127.0.0.1:2379/metrics"):
+        assert ("rusd_disk_full" in metrics) == (package == "rusd"), f"the running server is not {package}"
+    serves(manual, len(manual.hosts))
 
 
-def runs(machine: Machine, package: str) -> None:
-    """The service is this package's and has the data."""
-    expect(machine.run("dpkg -l rusd etcd-server 2>/dev/null || true"), f"ii  {package} ")
-    expect(machine.run("systemctl is-active etcd"), "active")
-    greeting(machine)
+def restored(manual: Manual) -> None:
+    """The greeting is back, the revision has not gone backwards, and older revisions are compacted."""
+    serves(manual)
+    expect(manual.run("etcdctl endpoint status --write-out=fields"), '"Revision" : 10000000')
+    expect(manual.run("etcdctl get greeting --rev 2 || true"), "has been compacted")
 
 
-def fresh(machine: Machine, settings: str = "", package: str = "./rusd_*.deb") -> None:
-    """One member of its own, by this package, that holds the greeting."""
-    machine.run("systemctl stop etcd 2>/dev/null || true; rm -rf /var/lib/etcd/* /etc/default/etcd")
-    machine.run(
-        f"apt-get install -y -o Dpkg::Options::=--force-confnew -o Dpkg::Options::=--force-confmiss --reinstall {package}"
-    )
-    (machine.root / "etc/default/etcd").write_text(settings)
-    machine.run("systemctl restart etcd; etcdctl put greeting hello")
+def spoil_greeting(manual: Manual) -> None:
+    """Overwrites the greeting, which was intact RESTORE_AGE_SECONDS before this returns."""
+    time.sleep(RESTORE_AGE_SECONDS)
+    manual.run("etcdctl put greeting spoiled; sleep 2")
 
 
-def of_etcd(machine: Machine) -> None:
-    fresh(machine, package="etcd-server etcd-client")
-    expect(machine.run("etcd --version"), "Go Version: go")
+def printed_bump(output: str) -> dict[str, str]:
+    return {"--bump-revision 1000000000": re.findall(r"--bump-revision \d+", output)[-1]}
 
 
-def of_debian12(machine: Machine) -> None:
-    of_etcd(machine)
-    expect(machine.run("etcd --version"), "etcd Version: 3.4")
-    machine.run("apt-get install -y ./rusd_*.deb")
-    runs(machine, "rusd")
-    machine.run("etcdctl put since rusd")
-    # Its members find out that they are all newer.
-    machine.wait("cluster of 3.5", lambda: '"etcdcluster":"3.5' in machine.run("curl -s http://localhost:2379/version"))
+def install(manual: Manual) -> None:
+    manual.follow("install: Debian and Ubuntu")
+    runs(manual, "rusd")
+    manual.follow("install: Other Linux systems")
+    expect(manual.run("/usr/local/bin/rusd --version"), "rusd Version")
+    manual.follow("install: Container")
 
 
-def back_on_debian12(machine: Machine) -> None:
-    runs(machine, "etcd-server")
-    expect(machine.run("etcdctl get since"), "rusd")
+def cluster(manual: Manual) -> None:
+    manual.follow(SET_UP)
+    runs(manual, "rusd")
+    curl = "curl -sf --cacert /etc/etcd/ca.crt"
+    admin = f"{curl} --cert /etc/etcd/admin.crt --key /etc/etcd/admin.key"
+    manual.run(f"{admin} https://10.0.0.2:2379/version")
+    expect(manual.run(f"{curl} https://10.0.0.2:2379/version || echo rejected"), "rejected")
+    expect(manual.run(f"{admin} https://10.0.0.2:2380/version || echo rejected"), "rejected")
 
 
-def up_and_down(machine: Machine) -> None:
-    """It has been 3.7, and is 3.6 again."""
-    expect(machine.run("journalctl --unit etcd"), '"etcd-version":"3.7.', "ready to downgrade")
-    machine.wait("version 3.6", lambda: '"etcdserver":"3.6' in machine.run("curl -s http://localhost:2379/version"))
-    greeting(machine)
+def migrate(manual: Manual) -> None:
+    manual.follow(SET_UP, {"./rusd_*.deb": "etcd-server etcd-client"})
+    runs(manual, "etcd-server")
+    manual.follow("migrate: From etcd to rusd")
+    runs(manual, "rusd")
+    manual.follow("migrate: Back to etcd")
+    runs(manual, "etcd-server")
 
 
-def kubernetes(machine: Machine) -> None:
-    fresh(machine)
-    machine.run("systemctl stop etcd; systemctl restart containerd")
-    manifest = machine.root / "etc/kubernetes/manifests/etcd.yaml"
-    manifest.parent.mkdir(parents=True)
-    manifest.write_text(MANIFEST)
+def debian12(manual: Manual) -> None:
+    manual.run("apt-get install -y etcd-server etcd-client; etcdctl put greeting hello")
+    expect(manual.run("etcd --version"), "etcd Version: 3.4")
+    manual.run("apt-get install -y ./rusd_*.deb; etcdctl put since rusd")
+    runs(manual, "rusd")
+    manual.run("""until curl -s localhost:2379/version | grep '"etcdcluster":"3.5'; do sleep 1; done""")
+    manual.follow("migrate: Back to etcd 3.4")
+    runs(manual, "etcd-server")
+    expect(manual.run("etcdctl get since"), "rusd")
 
 
-def pod(machine: Machine) -> None:
-    """What the kubelet would run for the manifest."""
-    manifest = (machine.root / "etc/kubernetes/manifests/etcd.yaml").read_text()
-    [image] = re.findall("image: (.*)", manifest)
-    command = re.findall(r"command: \[(.*)\]", manifest)[0].replace(",", "")
-    mount = "type=bind,src=/var/lib/etcd/default,dst=/var/lib/etcd,options=rbind:rw"
-    machine.run(f"ctr --namespace k8s.io run --detach --cpu-shares 0 --net-host --mount {mount} {image} etcd {command}")
-    machine.wait("pod", lambda: "true" in machine.run("curl -s http://127.0.0.1:2381/health || true"))
-    greeting(machine)
-    machine.run("ctr --namespace k8s.io task kill --signal SIGTERM etcd")
+def upgrade(manual: Manual) -> None:
+    manual.follow(SET_UP)
+    for section, version in [("upgrade: A newer etcd version", "3.7"), ("upgrade: Downgrade", "3.6")]:
+        manual.follow(section)
+        serves(manual)
+        for status in manual.everywhere("etcdctl endpoint status"):
+            expect(status, f", {version}.")
 
 
-def watched(machine: Machine) -> None:
-    """Each metric that the rules name is served."""
-    rules = (ROOT / "docs/alerts.yml").read_text()
-    names = set(re.findall(r"\b(?:etcd|process)_\w+", rules))
+def backup(manual: Manual) -> None:
+    manual.follow(SET_UP)
+    manual.follow("backup: Take a snapshot")
+    manual.run("etcdctl del greeting")
+    manual.follow("backup: Restore a snapshot")
+    restored(manual)
+
+
+def history(manual: Manual) -> None:
+    manual.follow(SET_UP)
+    manual.follow("backup: Record history")
+    manual.follow("backup: Undo a deletion")
+    serves(manual)
+    spoil_greeting(manual)
+    saved = manual.follow("backup: Restore to a point in time")
+    manual.follow("backup: Restore a snapshot", printed_bump(saved))
+    restored(manual)
+    manual.run("until rusd history show --from /var/lib/etcd-history | grep 'branch 2'; do sleep 1; done")
+
+
+def monitor(manual: Manual) -> None:
+    manual.follow(SET_UP)
+    expect(manual.follow("monitor: Check a cluster"), "sound")
+    manual.follow("monitor: Alerts")
+    manual.run("for key in pods/a/1 pods/b/2 secrets/a/1; do etcdctl put /registry/$key x; done")
+    expect(manual.follow("monitor: Find what fills the store"), "2 /registry/pods\n", "_in_use_in_bytes")
+    names = set(re.findall(r"\b(?:etcd|process)_\w+", (ROOT / "docs/alerts.yml").read_text()))
     assert len(names) > 5, names
     for name in names:
-        # What is measured between members takes half a minute to come.
-        machine.run(f"timeout 60 sh -c 'until curl -s localhost:2379/metrics | grep -q ^{name}; do sleep 1; done'")
+        # Metrics about peers appear after half a minute.
+        manual.run(f"until curl -s 127.0.0.1:2381/metrics | grep -q ^{name}; do sleep 1; done")
 
 
-def full(machine: Machine) -> None:
-    fresh(machine, "ETCD_QUOTA_BACKEND_BYTES=16777216\n")
-    value = "head -c 1000000 /dev/zero | tr '\\0' x | etcdctl put big"
-    machine.run(f"for _ in $(seq 100); do {value} || break; done")
-    expect(machine.run("etcdctl put a b || true"), "database space exceeded")
+def quota(manual: Manual) -> None:
+    # Compaction is made as slow as on a large store, so that a defragmentation can overtake it.
+    settings = """ETCD_QUOTA_BACKEND_BYTES=16777216
+ETCD_EXPERIMENTAL_COMPACTION_BATCH_LIMIT=1
+ETCD_EXPERIMENTAL_COMPACTION_SLEEP_INTERVAL=200ms
+"""
+    manual.follow(SET_UP, {"ETCD_NAME=": f"{settings}ETCD_NAME="})
+    put = "head -c 1000000 /dev/zero | tr '\\0' x | etcdctl put big"
+    manual.run(f"for _ in $(seq 100); do {put} || break; done")
+    expect(manual.run("etcdctl put a b || true"), "database space exceeded")
+    manual.follow("recover: Disk full")
+    manual.everywhere(f"{put}; {put}")
+    serves(manual)
 
 
-def not_full(machine: Machine) -> None:
-    expect(machine.run("etcdctl put a b"), "OK")
-    greeting(machine)
+def recover(manual: Manual) -> None:
+    manual.follow(SET_UP)
+    manual.follow("recover: Check a data directory")
+    manual.run("systemctl stop etcd", "m3")
+    manual.follow("recover: Replace a member")
+    serves(manual)
+    for host in ("m2", "m3"):
+        manual.run("systemctl stop etcd; rm -r /var/lib/etcd/default", host)
+    rejected = manual.run("etcdctl --command-timeout=3s put a b || true")
+    assert "OK" not in rejected, rejected
+    manual.follow("recover: Lost quorum")
+    serves(manual, voters=1)
 
 
-def three(machine: Machine) -> None:
-    """Three members, of which one is the service."""
-    members = {"m1": "127.0.0.1", "m2": "127.0.0.2", "m3": "127.0.0.3"}
-    cluster = ",".join(f"{name}=http://{address}:2380" for name, address in members.items())
-    common = f"ETCD_INITIAL_CLUSTER={cluster}"
-
-    def settings(name: str) -> list[str]:
-        address = members[name]
-        return [common, f"ETCD_NAME={name}"] + [
-            f"ETCD_{key}_URLS=http://{address}:{port}"
-            for key, port in [
-                ("LISTEN_CLIENT", 2379),
-                ("ADVERTISE_CLIENT", 2379),
-                ("LISTEN_PEER", 2380),
-                ("INITIAL_ADVERTISE_PEER", 2380),
-            ]
-        ]
-
-    machine.run("apt-get install -y ./rusd_*.deb; systemctl stop etcd; rm -rf /var/lib/etcd/*")
-    (machine.root / "etc/default/etcd").write_text("\n".join(settings("m1")) + "\n")
-    for name in ("m2", "m3"):
-        values = " ".join(f"--setenv={value}" for value in settings(name))
-        machine.run(f"systemd-run --unit={name} {values} --setenv=ETCD_DATA_DIR=/tmp/{name} /usr/bin/etcd")
-    machine.run("systemctl start etcd; etcdctl put greeting hello")
+def kubernetes(manual: Manual) -> None:
+    kubeadm.init(manual)
+    manual.follow("kubernetes: Prepare the nodes")
+    manual.run("etcdctl put greeting hello")
+    manual.follow("kubernetes: Migrate")
+    serves(manual)
+    manual.follow("monitor: Check a cluster")
+    # The section starts the recorder and then saves, so the wait goes between its blocks.
+    wait = f"sleep {RESTORE_AGE_SECONDS}; etcdctl put greeting spoiled; sleep 2\n"
+    saved = manual.follow("kubernetes: Record history", {"rusd history save": f"{wait}rusd history save"})
+    manual.follow("kubernetes: Restore", printed_bump(saved))
+    restored(manual)
 
 
-def lost(machine: Machine) -> None:
-    """Two of three members are gone."""
-    three(machine)
-    machine.run("systemctl kill --signal=KILL m2 m3; rm -rf /tmp/m2 /tmp/m3")
-    refused = machine.run("etcdctl --command-timeout=3s put a b || true")
-    assert "OK" not in refused, refused
+Scenario = Callable[[Manual], None]
+ON_ONE_HOST: list[Scenario] = [install, debian12]
+ON_THREE_HOSTS: list[Scenario] = [cluster, migrate, upgrade, backup, history, monitor, quota, recover, kubernetes]
 
 
-def alone(machine: Machine) -> None:
-    expect(machine.run("etcdctl put a b"), "OK")
-    greeting(machine)
-    assert machine.run("etcdctl member list").count(", started,") == 1
-
-
-def restored(machine: Machine) -> None:
-    expect(machine.run("ls /var/lib/etcd"), "before")
-    greeting(machine)
-
-
-def undone(machine: Machine) -> None:
-    restored(machine)
-    expect(machine.run("etcdctl endpoint status --write-out=fields"), '"Revision" : 100000000')
-    machine.wait("a new branch", lambda: "branch 2" in machine.run("rusd history show --from /var/lib/etcd-history"))
-
-
-Scene = Callable[[Machine], None]
-# What must be so before a section, and after it.
-SCENES: dict[str, tuple[Scene | None, Scene]] = {
-    "Install": (None, lambda machine: runs(machine, "rusd")),
-    "Move over from etcd": (of_etcd, lambda machine: runs(machine, "rusd")),
-    "Back to etcd": (fresh, lambda machine: runs(machine, "etcd-server")),
-    "Back to Debian 12's etcd": (of_debian12, back_on_debian12),
-    "From 3.5 to 3.7": (fresh, up_and_down),
-    "Kubernetes": (kubernetes, pod),
-    "Watch": (three, watched),
-    "Check a cluster": (three, lambda machine: expect(machine.run("rusd check --endpoints 127.0.0.2:2379"), "sound")),
-    "Back up and restore": (fresh, restored),
-    "Undo": (fresh, undone),
-    "Disk full": (full, not_full),
-    "A lost majority": (lost, alone),
-    "Certificates": (
-        fresh,
-        lambda machine: expect(machine.run("curl -s --cacert /etc/etcd/ca.crt https://localhost:2379/health"), "true"),
-    ),
-}
-
-
-def play(heading: str, blocks: list[str]) -> None:
-    """A section on a machine of its own."""
-    packages = sorted((ROOT / "target/packages").iterdir())
-    files = ENGINE | QUIET | {f"root/{file.name}": file for file in packages}
-    base = places.debian12() if "Debian 12" in heading else places.host()
-    before, after = SCENES[heading]
-    with Machine(base, files=files) as machine:
-        machine.booted()
-        machine.run(
-            "mkdir -p /var/lib/containers /var/lib/containerd; mount -t tmpfs tmpfs /var/lib/containers; "
-            "mount -t tmpfs tmpfs /var/lib/containerd"
-        )
-        if before:
-            before(machine)
-        for block in blocks:
-            print(f"\n{block}", end="", flush=True)
-            print(re.sub("^", "    ", machine.run(block).rstrip(), flags=re.MULTILINE), flush=True)
-        after(machine)
+def play(scenario: Scenario) -> None:
+    packages = {f"root/{file.name}": file for file in (ROOT / "target/packages").iterdir()}
+    base = places.debian12() if scenario is debian12 else places.host()
+    with booted(base, 1 if scenario in ON_ONE_HOST else 3, {**ENGINE, **QUIET, **packages}) as manual:
+        scenario(manual)
 
 
 def main() -> None:
+    source = Path(__file__).read_text()
+    if untested := [section for section in sections() if f'"{section}"' not in source]:
+        sys.exit(f"operations.py: no scenario follows {', '.join(untested)}")
     wanted = tuple(sys.argv[1:])
     passed, failed = 0, list[str]()
-    found = [(heading, blocks) for heading, blocks in sections(PAGE.read_text()) if blocks]
-    missing = set(SCENES) ^ {heading for heading, _ in found}
-    if missing:
-        sys.exit(f"operations.py: sections and scenes differ: {', '.join(sorted(missing))}")
-    for heading, blocks in found:
-        if wanted and not heading.startswith(wanted):
+    for scenario in ON_ONE_HOST + ON_THREE_HOSTS:
+        if wanted and not scenario.__name__.startswith(wanted):
             continue
-        print(f"\n== {heading}", flush=True)
+        print(f"\n== {scenario.__name__}", flush=True)
         try:
-            play(heading, blocks)
+            play(scenario)
             passed += 1
         except AssertionError as error:
             print(error, flush=True)
-            failed.append(heading)
-    print(f"\noperations: {passed} passed, {len(failed)} failed" + "".join(f"\n  {heading}" for heading in failed))
+            failed.append(scenario.__name__)
+    print(f"\noperations: {passed} passed, {len(failed)} failed" + "".join(f"\n  {name}" for name in failed))
     sys.exit(1 if failed or not passed else 0)
 
 

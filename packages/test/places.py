@@ -13,7 +13,7 @@ ETCD = ("etcd-server", "etcd-client")
 
 
 def host() -> Path:
-    """A server with all that docs/operations.md names, and etcd 3.5 where apt finds it."""
+    """A server with every tool that docs/operations uses, and etcd 3.5 where apt finds it."""
     tools = ("curl", "openssl", "podman", "crun", "containerd", "runc", "promtool")
     return debian("trixie", (*SYSTEMD, *tools), ETCD)
 
