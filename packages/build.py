@@ -25,14 +25,13 @@ TOOLS = {"etcdctl": "go.etcd.io/etcd/etcdctl/v3", "etcdutl": "go.etcd.io/etcd/et
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 # Which etcd the program is, see docs/flags.md. Each stands for its newest release that rusd knows.
 MINORS = ["3.5", "3.6", "3.7"]
+# The manual that the packages ship.
 PAGES = [
     "README.md",
     "COMPAT.md",
+    "SECURITY.md",
     "LICENSE",
-    "docs/operations.md",
-    "docs/alerts.yml",
-    "docs/flags.md",
-    "docs/history.md",
+    *sorted(str(path.relative_to(ROOT)) for path in (ROOT / "docs").rglob("*") if path.is_file()),
 ]
 
 
@@ -161,6 +160,7 @@ def main() -> None:
     name = f"rusd-v{version}-linux-{architecture}"
     files = deb_files(programs, pages)
     control = deb_control(version, architecture, releases["3.5"], files)
+
     def settings(minor: str) -> dict[str, Any]:
         return {
             "Env": ["PATH=/usr/local/bin:/usr/bin:/bin", f"RUSD_ETCD_VERSION={minor}"],
