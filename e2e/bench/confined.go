@@ -59,5 +59,5 @@ func confined(c *cluster, r row) (s sample) {
 		return s
 	}
 	return sample{wrong: "the kernel has ended the member for want of memory",
-		more: []sample{{Row: "– until the kernel ends it", Took: []float64{milliseconds(began)}}}}
+		more: []sample{{Row: oomKilled, Took: []float64{milliseconds(began)}}}}
 }

@@ -21,9 +21,7 @@ const (
 
 // lineOf is the first sample of a line of a row.
 func lineOf(samples []sample, r row, line string) sample {
-	return samples[slices.IndexFunc(samples, func(s sample) bool {
-		return line == "" && s.Row == r.name || line != "" && s.Of == r.name && strings.HasSuffix(s.Row, line)
-	})]
+	return samples[slices.IndexFunc(samples, func(s sample) bool { return s.is(r.name, line) })]
 }
 
 // missed tells which goals rusd does not reach.
@@ -31,7 +29,7 @@ func missed(rows []row, samples []sample, reference string) (all []string) {
 	for _, r := range rows {
 		for _, g := range r.goals {
 			line := lineOf(samples, r, g.line)
-			c := columns[slices.IndexFunc(columns, func(c column) bool { return c.head == g.column })]
+			c := columnNamed(g.column)
 			got, unit := c.figure(samples, line, rusdName), ""
 			switch g.of {
 			case absolute:

@@ -4,8 +4,6 @@ package main
 
 import (
 	"cmp"
-	"encoding/json"
-	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -28,7 +26,7 @@ const (
 type options struct {
 	root, binary, against, beside, out, only string
 	rounds, keys, kills                      int
-	quick, list, goals                       bool
+	quick, list, goals, full, render         bool
 }
 
 func main() {
@@ -54,8 +52,10 @@ func parse() (o options) {
 	flag.StringVar(&o.root, "root", "", "repository root (set by the script)")
 	flag.StringVar(&o.binary, "binary", "", "server to measure (default: what scripts/release.sh builds; with --quick a plain build)")
 	flag.StringVar(&o.against, "against", usualEtcd, "etcd to measure beside it; 3.7 is built when first asked for, and some rows have goals beside it; "+noCheckpoints+": rusd that writes none")
-	flag.StringVar(&o.beside, "beside", "", "another server to measure beside it instead of an etcd, such as an older rusd; the table goes to e2e/out")
-	flag.StringVar(&o.out, "out", "", "table (default: docs/benchmarks.md; with --quick, --run or --beside in e2e/out instead)")
+	flag.StringVar(&o.beside, "beside", "", "another server to measure beside it instead of an etcd, such as an older rusd")
+	flag.StringVar(&o.out, "out", "", "file for the table of all figures (default: e2e/out/benchmarks.md)")
+	flag.BoolVar(&o.full, "full", false, "the short rows and those that have goals, against etcd "+goalsEtcd+": all that docs/benchmarks.md can show; as root")
+	flag.BoolVar(&o.render, "render", false, "rewrite docs/benchmarks.md and its charts from docs/"+resultsFile+", without measuring")
 	flag.StringVar(&o.only, "run", "", "only rows whose name matches this regular expression; some that take long are measured only so")
 	flag.BoolVar(&o.goals, "goals", false, "the rows that have goals, beside etcd "+goalsEtcd+"; as root, half an hour a round")
 	flag.BoolVar(&o.list, "list", false, "print the names of all rows and stop")
@@ -70,12 +70,8 @@ func parse() (o options) {
 	if o.goals {
 		o.against, o.only = goalsEtcd, cmp.Or(o.only, ".")
 	}
-	if o.out == "" {
-		dir := "docs"
-		if o.quick || o.only != "" || o.beside != "" {
-			dir = "e2e/out"
-		}
-		o.out = filepath.Join(o.root, dir, "benchmarks.md")
+	if o.full {
+		o.against = goalsEtcd
 	}
 	if o.quick {
 		o.rounds, o.keys, o.kills = 1, min(o.keys, 10_000), min(o.kills, 1)
@@ -84,9 +80,15 @@ func parse() (o options) {
 }
 
 func bench(o options) {
+	if o.render {
+		docs := filepath.Join(o.root, "docs")
+		publish(docs, loadResults(docs))
+		return
+	}
 	only := step.Get(regexp.Compile(o.only))
 	rows := slices.DeleteFunc(rowsOf(o.keys, o.kills), func(r row) bool {
-		return !only.MatchString(r.name) || r.asked && o.only == "" && !o.list || r.total+r.preload == 0 || o.goals && r.goals == nil
+		wanted := !r.asked || o.only != "" || o.list || o.full && r.goals != nil
+		return !only.MatchString(r.name) || !wanted || r.total+r.preload == 0 || o.goals && r.goals == nil
 	})
 	if o.list {
 		for _, r := range rows {
@@ -151,16 +153,17 @@ func (s sample) report(r row, by server, round int) []sample {
 	return lines
 }
 
-// report leaves the samples in e2e/out and makes the table of them.
+// report writes the samples and a table of all figures to e2e/out. An unfiltered run against etcd also replaces the
+// page in docs; any other run writes its page to e2e/out/page.
 func report(o options, reference string, samples []sample) {
-	raw := step.Get(json.MarshalIndent(samples, "", "  "))
 	work := filepath.Join(o.root, "e2e", "out")
-	step.Must(errors.Join(os.MkdirAll(work, 0o755), os.MkdirAll(filepath.Dir(o.out), 0o755)))
-	step.Must(os.WriteFile(filepath.Join(work, "bench.json"), append(raw, '\n'), 0o644))
-	fmt.Println("table:", o.out)
-	old, err := os.ReadFile(o.out)
-	if !errors.Is(err, os.ErrNotExist) {
-		step.Must(err)
+	writeJSON(filepath.Join(work, "bench.json"), samples)
+	path := cmp.Or(o.out, filepath.Join(work, "benchmarks.md"))
+	writeFile(path, table(o, reference, samples))
+	fmt.Println("table:", path)
+	dir := filepath.Join(o.root, "docs")
+	if o.quick || o.only != "" || o.beside != "" || o.against == noCheckpoints {
+		dir = filepath.Join(work, "page")
 	}
-	step.Must(os.WriteFile(o.out, []byte(table(o, reference, samples)+byHand(string(old))), 0o644))
+	publish(dir, describeRun(o, reference, samples))
 }

@@ -27,7 +27,7 @@ type sample struct {
 	P99      float64 `json:"p99_ms,omitempty"`
 	CPU      float64 `json:"cpu_seconds_per_1000,omitempty"`
 	RSS      float64 `json:"peak_rss_mib,omitempty"`
-	Written  float64 `json:"mib_written_per_1000"`
+	Written  float64 `json:"mib_written_per_1000,omitempty"`
 	Log      float64 `json:"of_it_log,omitempty"`
 	Database float64 `json:"of_it_database_file,omitempty"`
 	Disk     float64 `json:"mib_on_disk,omitempty"`

@@ -47,6 +47,15 @@ var columns = []column{
 	{onDisk, "%.0f", func(s sample) float64 { return s.Disk }, 0},
 }
 
+func columnNamed(head string) column {
+	return columns[slices.IndexFunc(columns, func(c column) bool { return c.head == head })]
+}
+
+// is reports whether the sample belongs to a row, or to its further line whose name ends with line.
+func (s sample) is(row, line string) bool {
+	return line == "" && s.Row == row || line != "" && s.Of == row && strings.HasSuffix(s.Row, line)
+}
+
 // lines has the first sample of each line of the table.
 func lines(samples []sample) (all []sample) {
 	for _, s := range samples {
@@ -100,14 +109,4 @@ func table(o options, reference string, samples []sample) string {
 		t.WriteString("\n")
 	}
 	return t.String()
-}
-
-// handMark begins what the bench leaves as it is in the file of the table.
-const handMark = "\n<!-- by hand from here on -->\n"
-
-func byHand(old string) string {
-	if _, rest, found := strings.Cut(old, handMark); found {
-		return handMark + rest
-	}
-	return ""
 }

@@ -5,20 +5,6 @@ import (
 	"testing"
 )
 
-func TestWhatWasWrittenByHandStays(t *testing.T) {
-	const rest = "\n## A large store\n"
-	old := "| a table |\n" + handMark + rest
-	for range 2 {
-		if got := byHand(old); got != handMark+rest {
-			t.Fatalf("%q", got)
-		}
-		old = "| another |\n" + byHand(old)
-	}
-	if got := byHand("| a table |\n"); got != "" {
-		t.Fatalf("%q", got)
-	}
-}
-
 func TestAMissedGoalIsTold(t *testing.T) {
 	rows := []row{{name: "reads", goals: []goal{{"", requestsPerSecond, 1.5, ofEtcd}, {"beside it", p99, 0.5, ofEtcd}}}}
 	samples := func(rate, p99 float64) []sample {

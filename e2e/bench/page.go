@@ -1,0 +1,271 @@
+package main
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// A selection names one figure of the results for the page.
+type selection struct {
+	label  string
+	row    string
+	line   string // how the name of a further line of the row ends; empty for the row itself
+	column string
+}
+
+// A section shows those of its figures that the run has measured, as a chart if it names one, or else as a table.
+type section struct {
+	title, text, chart string
+	figures            []selection
+}
+
+const (
+	smallPages  = "page of 500 keys, out of 300,000"
+	largePages  = "page of 500 keys, out of 3,000,000"
+	lonePut     = "put, 1 client"
+	manyPuts    = "put, 1,000 clients"
+	clusterPuts = "put, 3 members, 1,000 clients"
+	hugeLists   = "8 callers on one core who each list 100 MB"
+	listBurst   = "overload: 200 callers on one core who list 2 MB without end"
+	slowWatch   = "overload: 10 watchers read nothing of 200 MB, then one reads all"
+	stalled     = "overload: the leader's disk stalls, to a put under the next"
+	largeStart  = "large store: SIGKILL to first read"
+	defrag      = "large store: defragment, with half of the keys gone"
+	compacting  = "other work: compaction of a million versions"
+	joinRow     = "large store: a new member gets it"
+	confinedRow = "overload: in 512 MB, 50 callers page through 1 GB and 4 ask for 100 MB"
+	oomKilled   = "– until the kernel ends it"
+)
+
+var sections = []section{
+	{"Kubernetes-style lists", "The client pages as kube-apiserver does: 500 keys at a time, at a fixed revision, with keys " +
+		"and values of 100 bytes. The 3 million keys are written in random order. etcd counts all remaining keys for " +
+		"every page. This is a synthetic client, not a Kubernetes cluster.", "lists", []selection{
+		{"Page out of 300,000 keys, median", smallPages, "", p50},
+		{"Memory while paging 300,000 keys", smallPages, "", peakMemory},
+		{"Page out of 3 million keys, median", largePages, "", p50},
+		{"The same page again, median", largePages, readBefore, p50},
+		{"Memory while paging 3 million keys", largePages, "", peakMemory},
+	}},
+	{"Writes, reads and watches", "Puts have 256-byte values and are fsynced.", "", []selection{
+		{"Puts, 1 client", lonePut, "", requestsPerSecond},
+		{"Put p99, 1 client", lonePut, "", p99},
+		{"CPU time per put, 1 client", lonePut, "", cpuPerThousand},
+		{"Puts, 1,000 clients", manyPuts, "", requestsPerSecond},
+		{"CPU time per put, 1,000 clients", manyPuts, "", cpuPerThousand},
+		{"Puts, 1,000 clients, 3 members", clusterPuts, "", requestsPerSecond},
+		{"Linearizable reads, 1,000 clients", "range, linearizable, 1,000 clients", "", requestsPerSecond},
+		{"Lease keep-alives, 1,000 clients", "lease keepalive, 1,000 clients", "", requestsPerSecond},
+		{"Watch events to 10 clients", "watch latency, 10 clients, puts without a pause", "", requestsPerSecond},
+		{"One event to 10,000 watchers, median", "overload: an event to the last of 10,000 watchers on 100 streams", "", p50},
+		{"Memory with 1 million watchers", "overload: 1,000,000 watchers on 1,000 streams", "", peakMemory},
+		{"Put median at 500/s, 3 members", stalled, beforeIt, p50},
+		{"Put p99 at 500/s, 3 members", stalled, beforeIt, p99},
+		{"Put p99 at 500/s, 1 member, empty store", slowWatch, beforeIt, p99},
+	}},
+	{"Overload and failures", "Put latency is that of a separate client at 500 puts/s.", "overload", []selection{
+		{"Put p99 while 200 clients list 2 MB", listBurst, "puts at 500/s " + besideIt, p99},
+		{"Put p99 while 8 clients list 100 MB", hugeLists, besideCallers, p99},
+		{"Memory while 8 clients list 100 MB", hugeLists, "", peakMemory},
+		{"Memory with 10 watchers 200 MB behind", slowWatch, "", peakMemory},
+		{"Failover after SIGKILL, median", "SIGKILL of one of 3 leaders to the next put", "", p50},
+		{"Failover when the leader's disk stalls", stalled, "", p50},
+		{"Put p99 while a follower's disk stalls", stalled, besideFollower, p99},
+	}},
+	{"Large stores", "The store has a million keys with 1 KiB values, unless stated. [Scale](scale.md) has larger ones.", "", []selection{
+		{"Restart after SIGKILL", largeStart, "", p50},
+		{"Memory after that restart", largeStart, "", peakMemory},
+		{"Data directory", largeStart, "", onDisk},
+		{"Restart, 1 million keys of 100 bytes", "SIGKILL to first read, 1000000 keys", "", p50},
+		{"Restart, 10 million keys of 100 bytes", largeStart + ", 10,000,000 keys of 100 bytes", "", p50},
+		{"Saving a snapshot", "large store: snapshot", "", p50},
+		{"Streaming a snapshot without saving it", "large store: snapshot", "keeps nothing", p50},
+		{"A new member catches up", joinRow, "", p50},
+		{"Put median while a member catches up", joinRow, besideIt, p50},
+		{"Put p99 while a member catches up", joinRow, besideIt, p99},
+		{"Defragmentation", defrag, "", p50},
+		{"Put p99 during defragmentation", defrag, besideIt, p99},
+		{"Compaction of 1 million revisions", compacting, "", p50},
+		{"Put p99 during compaction", compacting, besideIt, p99},
+	}},
+}
+
+// headlines are the figures of the README's chart.
+var headlines = []selection{
+	{"CPU time per put, 1 client", lonePut, "", cpuPerThousand},
+	{"CPU time per put, 1,000 clients", manyPuts, "", cpuPerThousand},
+	{"Page out of 300,000 keys, median", smallPages, "", p50},
+	{"Page out of 3 million keys, median", largePages, "", p50},
+	{"Put p99 while 200 clients list 2 MB", listBurst, "puts at 500/s " + besideIt, p99},
+	{"Memory after restart, 1 GB store", largeStart, "", peakMemory},
+	{"Restart after SIGKILL, 1 GB store", largeStart, "", p50},
+	{"Defragmentation, 1 GB store", defrag, "", p50},
+}
+
+// baselines are parts of the names of lines that measure the machine or the client, and no server.
+var baselines = []string{bareLine, theClient, plainCopy, oomKilled, "syncs of a file", "reads of 4 KiB from the file"}
+
+// margin is the share by which rusd must beat the other server to count as better.
+const margin = 0.05
+
+// A comparison is one figure of both servers.
+type comparison struct {
+	label, column   string
+	rusd, reference float64
+}
+
+func (c comparison) better() bool {
+	if c.column == requestsPerSecond {
+		return c.rusd >= c.reference*(1+margin)
+	}
+	return c.rusd <= c.reference*(1-margin)
+}
+
+// texts formats both values in the same unit.
+func (c comparison) texts() (rusd, reference string) {
+	unit, divisor := " ms", 1.0 // Also CPU seconds per 1,000 requests, which are milliseconds per request.
+	switch {
+	case c.column == requestsPerSecond:
+		unit = "/s"
+	case c.column == peakMemory || c.column == onDisk:
+		unit = " MiB"
+	case min(c.rusd, c.reference) >= 1000:
+		unit, divisor = " s", 1000
+	}
+	return rounded(c.rusd/divisor) + unit, rounded(c.reference/divisor) + unit
+}
+
+// rounded has three significant digits below 100, and none after the point from there on.
+func rounded(value float64) string {
+	if value < 100 {
+		return strconv.FormatFloat(value, 'g', 3, 64)
+	}
+	text := strconv.Itoa(int(math.Round(value)))
+	for i := len(text) - 3; i > 0; i -= 3 {
+		text = text[:i] + "," + text[i:]
+	}
+	return text
+}
+
+// compare reports false unless both servers have the figure.
+func (r results) compare(label string, line sample, c column) (comparison, bool) {
+	both := comparison{label, c.head, c.figure(r.Samples, line, rusdName), c.figure(r.Samples, line, r.Reference)}
+	return both, both.rusd > 0 && both.reference > 0
+}
+
+// selected has those of the figures that were measured.
+func (r results) selected(figures []selection) (found []comparison) {
+	for _, f := range figures {
+		i := slices.IndexFunc(r.Samples, func(s sample) bool { return s.is(f.row, f.line) })
+		if i < 0 {
+			continue
+		}
+		if both, ok := r.compare(f.label, r.Samples[i], columnNamed(f.column)); ok {
+			found = append(found, both)
+		}
+	}
+	return found
+}
+
+// tally counts all figures of the servers, so that the page's selection cannot hide how often rusd is no better.
+func (r results) tally() (all, noBetter int) {
+	for _, line := range lines(r.Samples) {
+		if slices.ContainsFunc(baselines, func(name string) bool { return strings.Contains(line.Row, name) }) {
+			continue
+		}
+		for _, c := range columns {
+			if both, ok := r.compare("", line, c); ok {
+				all++
+				if !both.better() {
+					noBetter++
+				}
+			}
+		}
+	}
+	return all, noBetter
+}
+
+// render returns the page and its charts, by their paths.
+func render(r results) map[string]string {
+	files := map[string]string{assetsDir + "/summary.svg": chart(r.Reference, r.selected(headlines))}
+	var page strings.Builder
+	page.WriteString(r.introduction())
+	var noBetter []comparison
+	for _, s := range sections {
+		var better []comparison
+		for _, c := range r.selected(s.figures) {
+			if c.better() {
+				better = append(better, c)
+			} else {
+				noBetter = append(noBetter, c)
+			}
+		}
+		if len(better) == 0 {
+			continue
+		}
+		fmt.Fprintf(&page, "\n## %s\n\n%s\n\n", s.title, s.text)
+		if s.chart == "" {
+			page.WriteString(r.table(better))
+			continue
+		}
+		path := assetsDir + "/" + s.chart + ".svg"
+		files[path] = chart(r.Reference, better)
+		fmt.Fprintf(&page, "![%s: rusd and %s](%s)\n", s.title, r.Reference, path)
+		if s.chart == "overload" {
+			page.WriteString(r.confinement())
+		}
+	}
+	all, count := r.tally()
+	fmt.Fprintf(&page, "\n## Where rusd is no better\n\nrusd is worse, or less than %.0f%% better, in %d of the %d figures in the data file.",
+		margin*100, count, all)
+	if len(noBetter) > 0 {
+		page.WriteString(" They include:\n\n" + r.table(noBetter))
+	} else {
+		page.WriteString("\n")
+	}
+	files[pageFile] = page.String()
+	return files
+}
+
+func (r results) introduction() string {
+	return fmt.Sprintf(`# Benchmarks
+
+<!-- Written by "make bench". Edit e2e/bench/page.go, then run: make bench ARGS=--render -->
+
+| Run | |
+|---|---|
+| rusd | Commit %s, built by %s |
+| Compared with | %s |
+| Hardware | %s, shared by the servers and the load generator |
+| Command | %s |
+| Date | %s |
+| Rounds | %d |
+
+The servers take turns, each case on a fresh data directory. The load comes from etcd's own benchmark tool where that
+can generate it. Cases have one member unless stated; memory is peak RSS, summed over the members. A p99 of a few
+milliseconds can halve or double between runs. [results.json](%s) has the full results.
+`, "`"+r.Commit+"`", r.Build, r.Reference, r.Hardware, "`"+r.Command+"`", r.Date, r.Rounds, resultsFile)
+}
+
+// confinement describes the case in which only one server has figures, because the kernel has killed the other.
+func (r results) confinement() string {
+	killed := slices.ContainsFunc(r.Samples, func(s sample) bool { return s.is(confinedRow, oomKilled) && s.Server == r.Reference })
+	memory := columnNamed(peakMemory).figure(r.Samples, sample{Row: confinedRow}, rusdName)
+	if !killed || memory == 0 {
+		return ""
+	}
+	return fmt.Sprintf("\nIn a 512 MB cgroup, rusd serves a 1 GB store to 54 listing clients with %s MiB. %s is OOM-killed.\n",
+		rounded(memory), r.Reference)
+}
+
+func (r results) table(figures []comparison) string {
+	text := fmt.Sprintf("| Measure | rusd | %s |\n|---|--:|--:|\n", r.Reference)
+	for _, c := range figures {
+		rusd, reference := c.texts()
+		text += fmt.Sprintf("| %s | %s | %s |\n", c.label, rusd, reference)
+	}
+	return text
+}

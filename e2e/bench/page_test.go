@@ -1,0 +1,67 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"rusd/e2e/step"
+)
+
+func TestPageMatchesItsDataFile(t *testing.T) {
+	// Not cleaned on purpose: go test invalidates a cached result only for paths that begin inside the module.
+	docs := step.Get(os.Getwd()) + "/../../docs/"
+	for name, want := range render(loadResults(docs)) {
+		if got, err := os.ReadFile(docs + name); err != nil || string(got) != want {
+			t.Errorf("docs/%s is out of date (%v): run make bench ARGS=--render", name, err)
+		}
+	}
+}
+
+func TestPageSelectsExistingRowsAndChartsOnlyCosts(t *testing.T) {
+	rows := rowsOf(1_000_000, 1)
+	for _, s := range append([]section{{chart: "summary", figures: headlines}}, sections...) {
+		for _, f := range s.figures {
+			if !slices.ContainsFunc(rows, func(r row) bool { return r.name == f.row }) {
+				t.Errorf("%s: there is no row %q", f.label, f.row)
+			}
+			if s.chart != "" && f.column == requestsPerSecond {
+				t.Errorf("%s: a rate in a chart where shorter is better", f.label)
+			}
+		}
+	}
+}
+
+func TestPageMovesLossesAndTiesToTheirOwnSection(t *testing.T) {
+	page := render(results{Reference: "etcd", Samples: []sample{
+		{Row: lonePut, Server: rusdName, Rate: 1020, P99: 3, CPU: 0.2},
+		{Row: lonePut, Server: "etcd", Rate: 1000, P99: 2, CPU: 0.4},
+	}})[pageFile]
+	wins, losses, _ := strings.Cut(page, "## Where rusd is no better")
+	if !strings.Contains(wins, "| 0.2 ms | 0.4 ms |") || strings.Contains(wins, "Large stores") {
+		t.Errorf("wrong wins:\n%s", wins)
+	}
+	for _, want := range []string{"2 of the 3 figures", "| 1,020/s | 1,000/s |", "| 3 ms | 2 ms |"} {
+		if !strings.Contains(losses, want) {
+			t.Errorf("%q is not in:\n%s", want, losses)
+		}
+	}
+}
+
+func TestReportUpdatesDocsOnlyAfterAnUnfilteredRun(t *testing.T) {
+	samples := []sample{{Row: lonePut, Server: rusdName, Rate: 2}, {Row: lonePut, Server: "etcd", Rate: 1}}
+	for want, runs := range map[bool][]options{
+		true:  {{}, {full: true}},
+		false: {{quick: true}, {only: "put"}, {beside: "old"}, {against: noCheckpoints}},
+	} {
+		for _, o := range runs {
+			o.root = t.TempDir()
+			report(o, "etcd", samples)
+			if _, err := os.Stat(filepath.Join(o.root, "docs", resultsFile)); (err == nil) != want {
+				t.Errorf("%+v: want a data file: %v, got %v", o, want, err)
+			}
+		}
+	}
+}
