@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::Response;
@@ -13,6 +14,7 @@ use prost::Message as _;
 use tokio::time::timeout;
 
 use super::codec::{self, Decoder};
+use super::snapshot_stream::STALL_MAX;
 use super::{StepError, Transport, wire};
 use rusd_base::clock::{Clock, SystemClock};
 use rusd_base::threads;
@@ -145,9 +147,10 @@ pub(super) struct Inflow<'a> {
 }
 
 impl Inflow<'_> {
-    /// What comes next; nothing at the end.
-    async fn next(&mut self) -> Result<Option<Bytes>, String> {
-        let wait = self.transport.inner.context.config.read_timeout;
+    /// Returns the next data, or `None` at the end. Waits for `--raft-read-timeout`, or for
+    /// `wait_min` if that is longer.
+    async fn next(&mut self, wait_min: Duration) -> Result<Option<Bytes>, String> {
+        let wait = self.transport.inner.context.config.read_timeout.max(wait_min);
         loop {
             let frame = timeout(wait, self.body.frame()).await;
             let Some(frame) = frame.map_err(|_| "i/o timeout")? else { return Ok(None) };
@@ -161,7 +164,7 @@ impl Inflow<'_> {
     /// The message, and the beginning of what follows it.
     async fn message(&mut self) -> Result<(Message, BytesMut), String> {
         let mut decoder = Decoder::message();
-        while let Some(data) = self.next().await? {
+        while let Some(data) = self.next(Duration::ZERO).await? {
             decoder.feed(&data);
             match decoder.next_frame().map_err(|error| error.to_string())? {
                 Some(codec::Received::Message(message)) => {
@@ -235,7 +238,7 @@ impl Inflow<'_> {
     async fn part(&mut self) -> Result<Bytes, String> {
         let mut part = BytesMut::with_capacity(2 * WRITE_BYTES);
         while part.len() < WRITE_BYTES
-            && let Some(data) = self.next().await?
+            && let Some(data) = self.next(STALL_MAX).await?
         {
             part.extend_from_slice(&data);
         }

@@ -15,9 +15,9 @@ use tokio::time::timeout;
 const CHUNK_BYTES: usize = 256 * 1024;
 /// Chunks that are made and not yet on the connection.
 pub(super) const CHUNKS_MAX: usize = 2;
-/// A peer that takes no chunk for this long is gone; etcd would wait for ever. A pause of
-/// half as long must not cost the transfer.
-const STALL_MAX: Duration = Duration::from_secs(60);
+/// A peer that takes or sends no chunk for this long is gone; etcd's sender would wait for ever. A
+/// pause of half as long must not cost the transfer.
+pub(super) const STALL_MAX: Duration = Duration::from_secs(60);
 /// How often the storage that the database pins is measured while the peer takes nothing.
 const PIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 

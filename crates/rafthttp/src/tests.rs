@@ -501,6 +501,34 @@ async fn snapshots_reach_their_member_or_are_said_not_to() {
     assert!(b.taken.try_recv().is_err());
 }
 
+/// A database that pauses once, after its first chunk.
+struct Pausing(Box<dyn Image>, usize);
+
+impl Image for Pausing {
+    fn prepare(&mut self) -> Result<Option<u64>, String> {
+        self.0.prepare()
+    }
+    fn read(&mut self, bytes: usize) -> Result<Bytes, String> {
+        self.1 += 1;
+        if self.1 == 2 {
+            std::thread::sleep(Duration::from_secs(1));
+        }
+        self.0.read(bytes)
+    }
+}
+
+#[tokio::test]
+async fn snapshot_survives_a_pause_longer_than_the_read_timeout() {
+    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let (a, b) = (node(1, 7).await, node_with(2, 7, tcp(free), Duration::from_millis(300)).await);
+    introduce(&[&a, &b]);
+    let snapshot = outgoing(1, 2, 40, usize::MAX);
+    let database = Box::new(Pausing(snapshot.database, 0));
+    a.transport.send_snapshot(Outgoing { database, ..snapshot });
+    until(|| !a.sink.statuses.lock().is_empty()).await;
+    assert_eq!(*a.sink.statuses.lock(), [(MemberId(2), true)]);
+}
+
 #[tokio::test]
 async fn another_cluster_and_a_removed_member_stay_out() {
     let (a, b) = (node(1, 7).await, node(2, 8).await);
