@@ -32,7 +32,7 @@ mod tree;
 mod writer;
 
 pub use check::Totals;
-pub use incremental::{Disk, GrowError, Grower, Growth, Pin, Pins, Settled};
+pub use incremental::{Disk, GrowError, Grower, Growth, Pin, Pins, RowChange, Settled};
 pub use page::Meta;
 pub use prefetch::Prefetcher;
 pub use reader::{Bucket, Cursor, Db, Direction, Item, Walk};

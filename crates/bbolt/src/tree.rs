@@ -262,11 +262,6 @@ impl Tree {
         self.child(pages, 0, first, id)
     }
 
-    /// Levels of branches.
-    pub(super) fn height(&self) -> usize {
-        self.branches.len()
-    }
-
     /// Whether the rows of a leaf, all of them, would go well with those of the open one, which
     /// has few.
     pub(super) fn merges(&self, leaf: &RowsPage) -> bool {

@@ -13,7 +13,7 @@ mod open_events;
 mod replacement;
 mod retired;
 
-use super::engine::{self, Engine, LastLevel, View};
+use super::engine::{self, Engine, LastLevel, LeaseChanges, View};
 use super::image::ImageError;
 use super::import::{self, ImportError};
 use super::{fingerprint, space};
@@ -183,12 +183,12 @@ impl Checkpoint {
         expected: u64,
         pace: Pace<'_>,
     ) -> Result<Prepared> {
-        let view = engine.view_for_last_level()?;
+        let (view, leases) = engine.begin_checkpoint()?;
         match self.current.as_mut().filter(|_| way == Way::Grow) {
             Some(current) if current.can_grow() => {
                 // IMPORTANT: before the first page, which changes the file's size and time.
                 engine.writing_origin(fingerprint::state(&current.file)?)?;
-                current.grow(&view, expected, pace)
+                current.grow((&view, leases), expected, pace)
             }
             _ => self.prepare_other(view, expected, pace),
         }
@@ -296,13 +296,18 @@ impl Current {
     }
 
     /// Writes what changed.
-    fn grow(&mut self, view: &View, expected: u64, pace: Pace<'_>) -> Result<Prepared> {
+    fn grow(
+        &mut self,
+        (view, leases): (&View, LeaseChanges),
+        expected: u64,
+        pace: Pace<'_>,
+    ) -> Result<Prepared> {
         let index = view.consistent_index();
         failpoint::io(failpoint::CHECKPOINT_WRITE)
             .map_err(|error| ImageError::Row(WriteError::Io(error)))?;
         let growing = self.growing.take();
         let grown = growing.map_or_else(|| Growing::open(&self.file, &self.pins), Ok);
-        match grown.and_then(|growing| growing.grow(view, expected, pace)) {
+        match grown.and_then(|growing| growing.grow(view, leases, expected, pace)) {
             Ok(grown) => {
                 Ok(Prepared { index, bytes: grown.bytes(), tree: Tree::Grown(grown.into()) })
             }

@@ -3,8 +3,8 @@
 //!
 //! One bucket, etcd's `key`, only gets rows behind all others, so only the right edge of its tree
 //! is written anew, and where rows are taken out, the pages that had them; each other bucket that
-//! changed is written whole. [`Grower`] keeps the right
-//! edge, the root bucket's rows and the free pages in memory, and can begin from any sound file.
+//! changed is written whole, or edited page by page. [`Grower`] keeps the right edge, the
+//! root bucket's rows and the free pages in memory, and can begin from any sound file.
 //!
 //! # Crashes
 //! At every instant the file is its state before a growth or after it, whatever part of the writes
@@ -26,9 +26,9 @@
 
 #[cfg(test)]
 mod crash_disk;
+mod edit;
 mod open;
 mod pins;
-mod prune;
 mod runs;
 mod space;
 #[cfg(test)]
@@ -40,6 +40,7 @@ use super::source::Source;
 use super::tree::{Fill, Run, Tree, refused};
 use super::{Error, WriteError};
 use bytes::Bytes;
+pub use edit::RowChange;
 pub use pins::{Pin, Pins};
 use space::Space;
 use std::collections::{BTreeMap, BTreeSet};
@@ -333,8 +334,27 @@ impl<D: Disk> Growth<D> {
             synced = space.written();
             if pace() { Ok(()) } else { Err(GrowError::Stopped) }
         };
-        *tree = prune::prune(space, meta, row, tree.height(), gone, paced)?;
+        let (fill, gone) = (growing_fill(meta.page_bytes as usize), gone.map(|key| (key, None)));
+        *tree = edit::edit(space, meta, (name, row), fill, gone, paced)?;
         self.grew = true;
+        Ok(())
+    }
+
+    /// Changes some rows of a bucket other than the growing one, which must exist. The keys ascend.
+    /// It costs the leaves that hold them, and the branches above those.
+    pub fn edit(&mut self, name: &[u8], changes: impl Iterator<Item = RowChange>) -> Result<()>
+    where
+        D: Clone,
+    {
+        self.end_bucket()?;
+        let Grower { space, meta, name: growing, root, .. } = &mut self.grower;
+        let row = root.get_mut(name).filter(|row| row.bucket && name != growing);
+        let Some(row) = row.filter(|_| self.done.insert(name.to_vec())) else {
+            return Err(refused(name, "is named twice, or is no bucket that can be edited").into());
+        };
+        let fill = whole_fill(meta.page_bytes as usize);
+        let mut tree = edit::edit(space, meta, (name, row), fill, changes, &mut |_| Ok(()))?;
+        row.value = tree.bucket_value(space)?;
         Ok(())
     }
 

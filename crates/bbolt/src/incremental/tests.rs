@@ -96,6 +96,28 @@ fn change() -> impl Strategy<Value = Change> {
     })
 }
 
+/// Inserts, replaces and removes up to `count` of `keys` possible keys, in `rows` too.
+fn random_changes(
+    rows: &mut Rows,
+    count: usize,
+    keys: u64,
+    size: usize,
+    rng: &mut TestRng,
+) -> BTreeMap<Bytes, Option<Bytes>> {
+    let mut changes = BTreeMap::new();
+    let removes_one_in = rng.between(1, 5);
+    for _ in 0..count {
+        let key = rng.below(keys).to_be_bytes().to_vec();
+        let value = (!rng.one_in(removes_one_in)).then(|| vec![rng.below(256) as u8; size]);
+        match &value {
+            Some(value) => rows.insert(key.clone(), value.clone()),
+            None => rows.remove(&key),
+        };
+        changes.insert(key.into(), value.map(Bytes::from));
+    }
+    changes
+}
+
 fn grow<D: Disk + Clone>(
     grower: Grower<D>,
     buckets: &mut Buckets,
@@ -124,6 +146,11 @@ fn grow<D: Disk + Clone>(
     let mut done = BTreeSet::new();
     for (which, count, size) in &change.small {
         if !done.insert(which) {
+            continue;
+        }
+        if let Some(rows) = buckets.get_mut(SMALL[*which]).filter(|_| dice.one_in(2)) {
+            let changes = random_changes(rows, *count, 200, *size, dice);
+            growth.edit(SMALL[*which], changes.into_iter()).unwrap();
             continue;
         }
         let rows: Rows =
@@ -563,4 +590,25 @@ fn pages_that_somebody_reads_are_not_written() {
     // Rows that fill those pages count against the quota like any others.
     change(grower, 20_000);
     assert!(pins.growth_bytes() < 10 * 4096, "{}", pins.growth_bytes());
+}
+
+#[test]
+fn edits_of_a_tall_bucket_match_a_model() {
+    for seed in 0..8 {
+        let rng = &mut TestRng::new(seed);
+        // Small pages give four levels with few rows.
+        let twin = Twin::new(new_file(512));
+        let mut rows: Rows =
+            (500..1500u64).map(|key| (key.to_be_bytes().to_vec(), vec![1; 60])).collect();
+        grown(&twin, b"lease", rows.clone());
+        let mut grower = Grower::open(&twin, b"key").unwrap();
+        for _ in 0..25 {
+            let count = [1, 3, 30, 600, 12_000][rng.below(5) as usize];
+            let changes = random_changes(&mut rows, count, 2000, rng.below(150) as usize, rng);
+            let mut growth = grower.begin();
+            growth.edit(b"lease", changes.into_iter()).unwrap();
+            grower = growth.commit().unwrap();
+            assert!(sound(&twin.bytes())[&b"lease"[..]] == rows, "seed {seed}");
+        }
+    }
 }

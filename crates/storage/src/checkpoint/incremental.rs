@@ -1,15 +1,15 @@
 //! A checkpoint that costs what changed: bbolt's file grows by the engine's new rows, gives up
-//! those that a compaction has taken out, and small buckets that are others than before are written
-//! anew.
+//! those that a compaction has taken out, and gets the leases that have changed. The other buckets
+//! are small, and are rewritten when they differ.
 
 use super::{CheckpointError, Pace, Result};
-use crate::engine::View;
+use crate::engine::{LeaseChanges, View};
 use crate::image::ImageError;
 use bytes::Bytes;
 use ring::digest::{Context, SHA256};
 use rusd_bbolt::{GrowError, Grower, Growth, Meta, Pins, Settled, WriteError};
 use rusd_mvcc::BUCKETS;
-use rusd_mvcc::backend::Bucket;
+use rusd_mvcc::backend::{Bucket, RowReader as _};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::sync::Arc;
@@ -37,6 +37,8 @@ pub(super) struct Growing {
     grower: Grower<Arc<File>>,
     /// Digests of the small buckets' rows as they are in the file, as far as they are known.
     written: BTreeMap<&'static str, Bytes>,
+    /// Of the view that the file's leases are from, if this value wrote them.
+    lease_generation: Option<u64>,
     /// Bytes of the newest growth beside the pages of new rows.
     overhead: u64,
 }
@@ -46,6 +48,7 @@ pub(super) struct Growing {
 pub(super) struct Grown {
     settled: Settled<Arc<File>>,
     written: BTreeMap<&'static str, Bytes>,
+    lease_generation: Option<u64>,
     overhead: u64,
 }
 
@@ -81,7 +84,12 @@ impl Growing {
     /// Reads what growing needs; the whole file if it has no list of what is free.
     pub(super) fn open(file: &Arc<File>, pins: &Pins) -> std::result::Result<Growing, NotGrown> {
         let grower = Grower::open_pinned(file.clone(), GROWING, pins.clone())?;
-        Ok(Growing { grower, written: BTreeMap::new(), overhead: OVERHEAD_BYTES_MIN })
+        Ok(Growing {
+            grower,
+            written: BTreeMap::new(),
+            lease_generation: None,
+            overhead: OVERHEAD_BYTES_MIN,
+        })
     }
 
     /// The state that the file has.
@@ -98,10 +106,13 @@ impl Growing {
     pub(super) fn grow(
         self,
         view: &View,
+        leases: LeaseChanges,
         expected: u64,
         pace: Pace<'_>,
     ) -> std::result::Result<Grown, NotGrown> {
-        let Growing { grower, mut written, .. } = self;
+        let Growing { grower, mut written, lease_generation, .. } = self;
+        let follows = lease_generation.is_some_and(|before| before + 1 == leases.generation);
+        let changed_leases = leases.keys.filter(|_| follows);
         let last = grower.last_key().map(<[u8]>::to_vec);
         let mut growth = grower.begin();
         if view.removed().next().is_some() {
@@ -122,8 +133,17 @@ impl Growing {
                 }
                 continue;
             }
-            let digest = digest(view, bucket).map_err(NotGrown::Error)?;
-            if written.get(name) == Some(&digest) {
+            if bucket != Bucket::Lease {
+                let digest = digest(view, bucket).map_err(NotGrown::Error)?;
+                if written.insert(name, digest.clone()) == Some(digest) {
+                    continue;
+                }
+            } else if let Some(keys) = &changed_leases {
+                let changes = keys.iter().map(|key| Ok((key.clone(), view.get(bucket, key)?)));
+                let changes: Vec<_> = changes.collect::<Result<_>>().map_err(NotGrown::Error)?;
+                if !changes.is_empty() {
+                    feed.growth.edit(name.as_bytes(), changes.into_iter())?;
+                }
                 continue;
             }
             feed.growth.bucket(name.as_bytes())?;
@@ -131,12 +151,11 @@ impl Growing {
                 let (key, value) = row.map_err(ImageError::from)?;
                 feed.row(&key, &value)?;
             }
-            written.insert(name, digest);
         }
         let settled = feed.growth.settle()?;
         // A page may be half empty when rows are large: the next growth does not pay for that.
         let overhead = settled.bytes().saturating_sub(pruned + 2 * rows).max(OVERHEAD_BYTES_MIN);
-        Ok(Grown { settled, written, overhead })
+        Ok(Grown { settled, written, lease_generation: Some(leases.generation), overhead })
     }
 }
 
@@ -151,8 +170,8 @@ impl Grown {
 
     /// Makes it the file's state.
     pub(super) fn commit(self) -> std::result::Result<Growing, GrowError> {
-        let Grown { settled, written, overhead } = self;
-        Ok(Growing { grower: settled.commit()?, written, overhead })
+        let Grown { settled, written, lease_generation, overhead } = self;
+        Ok(Growing { grower: settled.commit()?, written, lease_generation, overhead })
     }
 }
 

@@ -289,3 +289,46 @@ fn what_was_not_published_does_not_count() {
     assert!(!is_known(&file, &world.engine).unwrap());
     world.engine.close().unwrap();
 }
+
+fn lease(id: u64, value: Option<&'static str>) -> (Bucket, Bytes, Option<Bytes>) {
+    (Bucket::Lease, id.to_be_bytes().to_vec().into(), value.map(Bytes::from))
+}
+
+impl World {
+    fn assert_has_the_engines_leases(&self) {
+        self.read();
+        let leases = self.engine.view().unwrap().rows(Bucket::Lease).map(|row| row.unwrap());
+        assert!(self.rows(b"lease") == leases.collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn a_checkpoint_writes_only_the_leases_that_changed() {
+    let mut world = World::new();
+    let mut checkpoint = Checkpoint::none(world.tmp.path());
+    world.submit((1..=50_000).map(|id| lease(2 * id, Some("sixty seconds"))).collect());
+    world.write(&mut checkpoint, Way::Replace).unwrap();
+    let whole = world.write(&mut checkpoint, Way::Grow).unwrap();
+    for id in [0, 50_000, 100_000] {
+        world.submit(vec![lease(id + 1, Some("new")), lease(id, None), lease(4, Some("longer"))]);
+        let bytes = world.write(&mut checkpoint, Way::Grow).unwrap();
+        assert!(bytes < whole / 20, "{bytes} of {whole} bytes");
+        world.assert_has_the_engines_leases();
+    }
+}
+
+#[test]
+fn an_abandoned_checkpoint_loses_no_change_of_a_lease() {
+    for abandoned in [Way::Replace, Way::Grow] {
+        let mut world = World::new();
+        let mut checkpoint = Checkpoint::none(world.tmp.path());
+        world.submit((1..=500).map(|id| lease(id, Some("sixty seconds"))).collect());
+        world.write(&mut checkpoint, Way::Replace).unwrap();
+        world.write(&mut checkpoint, Way::Grow).unwrap();
+        world.submit(vec![lease(7, None)]);
+        drop(checkpoint.prepare(&world.engine, abandoned, 0, &mut || true).unwrap());
+        world.submit(vec![lease(400, None)]);
+        world.write(&mut checkpoint, Way::Grow).unwrap();
+        world.assert_has_the_engines_leases();
+    }
+}

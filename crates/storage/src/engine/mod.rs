@@ -5,6 +5,7 @@
 
 mod index_files;
 mod last_level;
+mod lease_changes;
 mod live_snapshots;
 mod memtable;
 mod open;
@@ -19,6 +20,7 @@ mod view;
 mod write;
 
 pub use last_level::LastLevel;
+pub use lease_changes::LeaseChanges;
 pub use open::{EngineError, OpenKind, Opened};
 pub use origin::read_origin;
 pub use view::{Rows, View};
@@ -165,6 +167,7 @@ struct Progress {
     lacks_space: bool,
     /// The few rows of an import are tried in any case: there is no start without them.
     is_importing: bool,
+    lease_changes: LeaseChanges,
     closed: bool,
     failed: Option<String>,
 }
@@ -530,6 +533,7 @@ impl Backend for Engine {
             tracing::warn!(index, "the engine has stopped, batch dropped");
             return;
         }
+        desk.lease_changes.record(&batch.ops);
         {
             // Readers go on: they look at no batch beyond the number that they see.
             let now = shared.now.read();

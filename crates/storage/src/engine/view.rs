@@ -1,7 +1,9 @@
 //! The engine as of one moment, for whoever reads all of it at leisure.
 
 use super::last_level::{LastLevel, behind, own};
-use super::{Engine, Inner, Memtable, Moment, RowKey, pin_limit, read_ahead, row_key};
+use super::{
+    Engine, Inner, LeaseChanges, Memtable, Moment, RowKey, pin_limit, read_ahead, row_key,
+};
 use bytes::Bytes;
 use fjall::Readable;
 use rusd_bbolt::Cursor;
@@ -41,8 +43,13 @@ impl Engine {
     /// All rows as they are now, for the next state of the file. What compactions take out from now
     /// on is for the one after it.
     pub fn view_for_last_level(&self) -> Result<View, BackendError> {
+        self.begin_checkpoint().map(|(view, _)| view)
+    }
+
+    /// [`Engine::view_for_last_level`], and the leases that differ from the view before.
+    pub fn begin_checkpoint(&self) -> Result<(View, LeaseChanges), BackendError> {
         // IMPORTANT: nothing is added meanwhile.
-        let desk = self.shared.desk.lock();
+        let mut desk = self.shared.desk.lock();
         if let Some(reason) = &desk.failed {
             return Err(BackendError(reason.clone()));
         }
@@ -54,7 +61,7 @@ impl Engine {
             None => now.leaving = Some(removed),
         }
         now.size_then = now.position.size_bytes;
-        Ok(View { shared: self.shared.clone(), moment: now.clone() })
+        Ok((View { shared: self.shared.clone(), moment: now.clone() }, desk.lease_changes.take()))
     }
 
     pub(super) fn view_now(&self) -> View {

@@ -1,51 +1,68 @@
-//! Rows that go: pages that lose some are written anew, those with nothing left are free, and all
-//! others stay where they are.
+//! Copy-on-write changes to a bucket. Pages with a changed row are rewritten, those that become
+//! empty are freed, and all others stay where they are.
 
 use super::super::page::{Meta, RowsPage, parse_bucket};
 use super::super::reader::{Db, Seen};
-use super::super::tree::{Pages, Run, Tree};
+use super::super::tree::{Fill, Pages, Run, Tree};
 use super::open::{malformed, read};
 use super::space::Space;
-use super::{Disk, GrowError, Result, RootRow, growing_fill};
+use super::{Disk, GrowError, Result, RootRow};
 use bytes::Bytes;
 use std::iter::Peekable;
 
-/// A tree on its way into a new one.
-struct Pruning<'a, D, I: Iterator> {
+/// A key with its new value, or with `None` if it is removed.
+pub type RowChange = (Bytes, Option<Bytes>);
+
+/// Builds the new tree from the old one and the changes.
+struct TreeEditor<'a, D, I: Iterator> {
     db: &'a Db<D>,
     space: &'a mut Space<D>,
     seen: Seen,
-    gone: Peekable<I>,
+    name: &'a [u8],
+    changes: Peekable<I>,
+    last_changed: Option<Bytes>,
     tree: Tree,
     paced: Paced<'a, D>,
 }
 
-/// Called after each page that was written anew.
+/// Called after each leaf that was rewritten.
 type Paced<'a, D> = &'a mut dyn FnMut(&mut Space<D>) -> Result<()>;
 
-/// The tree of a bucket, open at its right edge, without the rows of these keys, which ascend; keys
-/// that it does not have are passed over.
-pub(super) fn prune<D: Disk + Clone>(
+/// Returns the tree of a bucket after `changes`, open at its right edge. Their keys must ascend.
+/// The removal of a key that the bucket lacks is ignored.
+pub(super) fn edit<D: Disk + Clone>(
     space: &mut Space<D>,
     meta: &Meta,
-    row: &RootRow,
-    height: usize,
-    gone: impl Iterator<Item = Bytes>,
+    (name, row): (&[u8], &RootRow),
+    fill: Fill,
+    changes: impl Iterator<Item = RowChange>,
     paced: Paced<'_, D>,
 ) -> Result<Tree> {
     let disk = space.disk().clone();
     let db = Db::at(disk, *meta, space.disk().len()?);
-    let tree = Tree::new(growing_fill(meta.page_bytes as usize));
-    let seen = Seen::new(db.pages());
-    let mut pruning = Pruning { db: &db, space, seen, gone: gone.peekable(), tree, paced };
+    let (seen, tree, changes) = (Seen::new(db.pages()), Tree::new(fill), changes.peekable());
+    let mut editor =
+        TreeEditor { db: &db, space, seen, name, changes, last_changed: None, tree, paced };
     let value = Bytes::copy_from_slice(&row.value);
     match parse_bucket(&value).map_err(malformed(meta.root))? {
-        (_, Some(leaf)) => pruning.rows(&leaf)?,
-        (root, None) => pruning.page(root, height, &[], None)?,
+        (_, Some(leaf)) => editor.rows(&leaf, None)?,
+        (root, None) => editor.page(root, height(&db, root)?, &[], None)?,
     }
-    let mut tree = pruning.tree;
+    let mut tree = editor.tree;
     mend(&mut tree, space, meta)?;
     Ok(tree)
+}
+
+/// Levels of branches from `page` down. Fails if the pages form a cycle.
+fn height<D: Disk>(db: &Db<D>, mut page: u64) -> Result<usize> {
+    let (mut seen, mut height) = (Seen::new(db.pages()), 0);
+    loop {
+        let (_, node) = read(db, page, &mut seen)?;
+        if node.is_leaf() {
+            return Ok(height);
+        }
+        (page, height) = (node.child(0), height + 1);
+    }
 }
 
 /// What is closed may have been written just now: it is read as it stands in the file.
@@ -69,12 +86,12 @@ fn of_height(page: u64, node: &RowsPage, height: usize) -> Result<()> {
     }
 }
 
-impl<D: Disk, I: Iterator<Item = Bytes>> Pruning<'_, D, I> {
+impl<D: Disk, I: Iterator<Item = RowChange>> TreeEditor<'_, D, I> {
     /// A page of which its branch says that it begins at `low`, and the next one at `high`.
     fn page(&mut self, page: u64, height: usize, low: &[u8], high: Option<&[u8]>) -> Result<()> {
-        while self.gone.next_if(|key| key[..] < *low).is_some() {}
+        while self.changes.next_if(|(key, value)| key[..] < *low && value.is_none()).is_some() {}
         if let Some(high) = high
-            && self.gone.peek().is_none_or(|key| key[..] >= *high)
+            && self.changes.peek().is_none_or(|(key, _)| key[..] >= *high)
         {
             // Few rows are not left alone in a page if they fit into the next.
             let merges = height == 0 && self.tree.is_sparse() && {
@@ -89,7 +106,7 @@ impl<D: Disk, I: Iterator<Item = Bytes>> Pruning<'_, D, I> {
         of_height(page, &node, height)?;
         self.space.free(run);
         if height == 0 {
-            self.rows(&node)?;
+            self.rows(&node, high)?;
             return (self.paced)(self.space);
         }
         for i in 0..node.count() {
@@ -99,11 +116,12 @@ impl<D: Disk, I: Iterator<Item = Bytes>> Pruning<'_, D, I> {
         Ok(())
     }
 
-    fn rows(&mut self, leaf: &RowsPage) -> Result<()> {
+    /// Merges a leaf's rows with the changes before `high`, where the next leaf begins.
+    fn rows(&mut self, leaf: &RowsPage, high: Option<&[u8]>) -> Result<()> {
         for i in 0..leaf.count() {
             let key = leaf.key(i);
-            while self.gone.next_if(|gone| *gone < key).is_some() {}
-            if self.gone.next_if(|gone| *gone == key).is_some() {
+            self.apply_while(|changed| *changed <= key[..])?;
+            if self.last_changed.as_ref() == Some(&key) {
                 continue;
             }
             if leaf.is_bucket(i) {
@@ -111,6 +129,18 @@ impl<D: Disk, I: Iterator<Item = Bytes>> Pruning<'_, D, I> {
                 return Err(GrowError::Unfit(reason));
             }
             self.tree.row(self.space, false, &key, &leaf.value(i))?;
+        }
+        self.apply_while(|changed| high.is_none_or(|high| changed < high))
+    }
+
+    /// Takes the next changes whose keys pass `is_due`, and adds their values to the tree.
+    fn apply_while(&mut self, is_due: impl Fn(&[u8]) -> bool) -> Result<()> {
+        while let Some((key, value)) = self.changes.next_if(|(key, _)| is_due(key)) {
+            if let Some(value) = value {
+                self.tree.check(self.name, &key, &value)?;
+                self.tree.row(self.space, false, &key, &value)?;
+            }
+            self.last_changed = Some(key);
         }
         Ok(())
     }
