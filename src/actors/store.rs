@@ -101,6 +101,8 @@ pub struct StoreActor {
     timings: Timings,
     /// Those that the compaction at hand has taken.
     compact_steps: usize,
+    /// Since when a compaction has waited for the saved index.
+    index_awaited_since: Option<std::time::Instant>,
     snapshots: SnapshotParts,
     /// Members that were asked what entries have done there, and have yet to answer.
     asking: BTreeSet<MemberId>,
@@ -134,6 +136,7 @@ impl StoreActor {
             tree_counted: Stats::default(),
             timings: Timings::new(),
             compact_steps: 0,
+            index_awaited_since: None,
             snapshots,
             asking: BTreeSet::new(),
             healing: Healing::default(),

@@ -46,6 +46,9 @@ pub(crate) struct Contents {
     pub(crate) revision: AtomicI64,
     /// Newest compacted revision, −1 before the first. Stored before anything is dropped.
     pub(crate) compacted: AtomicI64,
+    /// Newest revision whose compaction has begun to drop keys from the index. It lags `compacted`
+    /// while a compaction waits for its turn.
+    pub(crate) purged: AtomicI64,
     /// Hashes that finished compactions computed on the way, oldest first.
     pub(crate) hashes: ArcSwap<Vec<KvHash>>,
     /// Size of etcd's file with these rows, and the part in use.

@@ -4,8 +4,9 @@
 //!
 //! A part is written while the store changes: of some keys it has versions that came later than its
 //! beginning. A start goes on with the rows from there, and passes over what a key has already. So
-//! no row behind a part's beginning may be missing: the parts are of no use once a compaction has
-//! passed the beginning of the newest, and none is added once it has passed that of the one before.
+//! no row after a part's beginning may be missing: the parts are of no use once a compaction has
+//! passed the beginning of the newest. A key that a compaction drops from the index is in no later
+//! part either, so none is added once that has begun beyond the beginning of the one before.
 
 use crate::backend::{BackendError, Label, Part, Piece};
 use crate::contents::{Contents, IndexCheckpoint};
@@ -66,14 +67,25 @@ impl Reach {
 }
 
 impl Reader {
+    /// Whether a start would go on from a saved index. Right after one, whether it did.
+    pub fn has_saved_index(&self) -> bool {
+        self.shared().has_usable_parts()
+    }
+
     /// Whether a start would gain enough from another part. `is_late` if the newest one is old.
     pub fn index_due(&self, is_late: bool) -> Option<Due> {
         let shared = self.shared();
         let (keys, changes) = shared.gain();
         let is_behind = changes >= CHANGES_MIN.max(keys / KEYS_PER_CHANGE);
-        let is_first = shared.saved.load().parts == 0;
-        let is_due = keys >= KEYS_MIN && changes > 0 && (is_late || is_behind || is_first);
+        let is_wanted = changes > 0 && (is_late || is_behind);
+        let is_due = keys >= KEYS_MIN && (is_wanted || !shared.has_usable_parts());
         is_due.then(|| self.next_part())
+    }
+
+    /// Whether a compaction is scheduled that makes the saved index useless, unless a small part
+    /// is added before it begins. Otherwise a whole new index would have to be saved.
+    pub fn needs_index_part_before_compaction(&self) -> bool {
+        !self.shared().has_usable_parts() && self.index_due(false).is_some_and(|due| due.since > 0)
     }
 
     /// The part that comes next, however little a start gains by it.
@@ -83,7 +95,7 @@ impl Reader {
         let is_added = saved.parts > 0
             && saved.parts < PARTS_MAX
             && saved.others <= saved.first / 2
-            && shared.compact_revision() <= saved.from;
+            && shared.purged.load(Ordering::SeqCst) <= saved.from;
         match is_added {
             true => Due { since: saved.from, bytes: changes.min(keys) * KEY_BYTES },
             false => Due { since: 0, bytes: keys * KEY_BYTES },
@@ -106,7 +118,7 @@ impl Reader {
         }
         let mut next = Some(Bytes::new());
         let bytes = shared.backend.keep_part(since == 0, &mut || {
-            if !pace() || since > 0 && shared.compact_revision() > since {
+            if !pace() || since > 0 && shared.purged.load(Ordering::SeqCst) > since {
                 return Piece::Void;
             }
             match &mut next {
@@ -135,6 +147,12 @@ impl Reader {
 }
 
 impl Contents {
+    /// Whether a start would find a saved index that it can go on from.
+    fn has_usable_parts(&self) -> bool {
+        let saved = self.saved.load();
+        saved.parts > 0 && self.compact_revision() <= saved.from
+    }
+
     fn changes(&self) -> u64 {
         self.counts.puts() + self.counts.deletes()
     }

@@ -38,6 +38,7 @@ impl Store {
             backend: Arc::clone(&backend),
             revision: AtomicI64::new(1),
             compacted: AtomicI64::new(compacted),
+            purged: AtomicI64::new(compacted),
             hashes: ArcSwap::default(),
             on_disk: AtomicU64::default(),
             in_use: AtomicU64::default(),

@@ -303,6 +303,7 @@ impl Store {
         }
         let job = self.jobs.pop_front()?;
         self.looking = Some(job.revision);
+        self.shared.purged.fetch_max(job.revision, Ordering::SeqCst);
         Some(Look { job, shared: Arc::clone(&self.shared), limit })
     }
 

@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 
 /// How often a compaction looks whether etcd's database file has given up what was taken out.
 const FILE_LOOK_INTERVAL: Duration = Duration::from_millis(10);
+/// Longest wait of a compaction for the saved index. The checkpointer may be busy for much longer.
+const INDEX_WAIT_MAX: Duration = Duration::from_secs(2);
 /// A batch is done in steps of no more rows, since writes wait for a processor meanwhile. The
 /// pauses between them are no longer than this, and are taken from the one behind the batch.
 const STEP_ROWS_MAX: usize = 256;
@@ -52,6 +54,17 @@ impl StoreActor {
         step(self.compact_steps, self.pace.compact_rows, self.pace.compact_pause)
     }
 
+    /// Whether a compaction is to wait until the checkpointer has brought the saved index up to
+    /// its revision, so that a restart stays fast.
+    fn waits_for_index(&mut self) -> bool {
+        if !self.replica.state.machine.reader().needs_index_part_before_compaction() {
+            self.index_awaited_since = None;
+            return false;
+        }
+        let now = self.pace.clock.now();
+        now - *self.index_awaited_since.get_or_insert(now) < INDEX_WAIT_MAX
+    }
+
     /// Has a thread look at the next rows. It drops on the way what the last step has cut off.
     fn compact_step(&mut self, ctx: &mut Context<Self>) {
         failpoint::hit(failpoint::COMPACT_STEP);
@@ -59,8 +72,9 @@ impl StoreActor {
             return;
         }
         let (rows, _) = self.step_at_hand();
+        let waits_for_index = self.waits_for_index();
         let machine = &mut self.replica.state.machine;
-        if !machine.may_remove() {
+        if waits_for_index || !machine.may_remove() {
             ctx.notify_later(Compaction::Step, FILE_LOOK_INTERVAL);
             return;
         }

@@ -72,7 +72,10 @@ pub(super) fn open_machine(
             Ok(machine) if machine.position().0 < source.required_index => {
                 return Err(format!("{}: the engine is older than the log", known::NO_DATABASE));
             }
-            Ok(machine) => return Ok((engine, machine)),
+            Ok(machine) => {
+                metrics().start_used_saved_index.set(machine.reader().has_saved_index().into());
+                return Ok((engine, machine));
+            }
             Err(error) => {
                 tracing::warn!(%error, "the engine is damaged: rebuilding it");
                 damage = error.to_string();
@@ -86,8 +89,11 @@ pub(super) fn open_machine(
 
 /// Opens or makes an engine. What follows if it fails is for the machine's owner to say.
 pub(super) fn open_at(path: &Path, metadata: Metadata) -> Result<Opened, String> {
-    let on_fatal = Box::new(|_: &str| metrics().store_damaged.set(1));
-    Engine::open(path, metadata, on_fatal).map_err(|error| error.to_string())
+    Engine::open(path, metadata, Box::new(report_damage)).map_err(|error| error.to_string())
+}
+
+fn report_damage(_: &str) {
+    metrics().store_damaged.set(1);
 }
 
 /// Opens the engine on etcd's database file, its last level. Where the file is not the one that the
@@ -99,16 +105,18 @@ fn open_engine(
     source: EngineSource<'_>,
 ) -> Result<Engine, String> {
     let (path, released) = (dir.engine(), source.required_index);
-    let open = || open_at(&path, metadata);
-    let Opened { engine, kind } = open()?;
-    let afresh = |engine: Engine, reason: &str| {
+    let Opened { engine, kind } = open_at(&path, metadata)?;
+    let rebuild = |engine: Engine, reason: &str, keeps_index: bool| {
         if kind != OpenKind::Existing {
             return Ok(engine);
         }
         engine.give_up(reason).map_err(|error| error.to_string())?;
         drop(engine);
-        open().map(|opened| opened.engine)
+        let open = if keeps_index { Engine::reopen_keeping_index } else { Engine::open };
+        let opened = open(&path, metadata, Box::new(report_damage));
+        opened.map(|opened| opened.engine).map_err(|error| error.to_string())
     };
+    let afresh = |engine, reason: &str| rebuild(engine, reason, false);
     let db = dir.snap_db();
     let Some(database) = dir.database() else {
         return match (engine.lacks(None), source.has_entry(engine.position())) {
@@ -147,8 +155,11 @@ fn open_engine(
         Trust::Known => "etcd's database file is further than it",
         _ => "etcd's database file is not the one that rusd imported or wrote last",
     };
+    // The usual case after a quiet spell or a clean stop: the newest rows reached the file, and
+    // never went from memory to the engine's tables.
+    let keeps_index = trust == Trust::Known && reached > ours;
     let trust = if source.trust == Trust::Verified { Trust::Verified } else { trust };
-    let engine = afresh(engine, reason)?;
+    let engine = rebuild(engine, reason, keeps_index)?;
     import::import(&db, database, trust, &engine).map_err(|error| named(&error))?;
     Ok(engine)
 }

@@ -36,6 +36,7 @@ mod quota;
 mod recorded_outcomes;
 mod refusals;
 mod release;
+mod restart;
 mod settings;
 mod snapshot;
 mod tcpproxy;

@@ -6,6 +6,7 @@
 
 use super::Engine;
 use rusd_mvcc::backend::{Backend as _, BackendError, Label, Part, Piece};
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::FileExt as _;
@@ -26,15 +27,18 @@ fn sum(bytes: &[u8]) -> [u8; 4] {
     (!crc32c::crc32c(bytes)).to_be_bytes()
 }
 
+/// The number of the part in a file of this name, if it holds one.
+pub(super) fn number_of(name: &OsStr) -> Option<u64> {
+    name.to_str()?.strip_prefix(NAME)?.parse().ok()
+}
+
 impl Engine {
     /// The files of the parts with their numbers, in order.
     fn part_files(&self) -> io::Result<Vec<(u64, PathBuf)>> {
         let mut found = Vec::new();
         for entry in fs::read_dir(&self.shared.dir)? {
             let entry = entry?;
-            let name = entry.file_name();
-            let number = name.to_str().and_then(|name| name.strip_prefix(NAME)?.parse().ok());
-            found.extend(number.map(|number| (number, entry.path())));
+            found.extend(number_of(&entry.file_name()).map(|number| (number, entry.path())));
         }
         found.sort_unstable();
         Ok(found)

@@ -299,7 +299,18 @@ impl Engine {
         identity: super::wal::Metadata,
         on_fatal: OnFatal,
     ) -> Result<Opened, EngineError> {
-        open::open(dir, identity, on_fatal)
+        open::open(dir, identity, on_fatal, false)
+    }
+
+    /// [`Engine::open`] of an engine that this process has just given up, because the database
+    /// file has a later state of the same history. The saved key index stays valid, and is kept.
+    /// Nothing on the disk records that, since the file may be another one by the next start.
+    pub fn reopen_keeping_index(
+        dir: &Path,
+        identity: super::wal::Metadata,
+        on_fatal: OnFatal,
+    ) -> Result<Opened, EngineError> {
+        open::open(dir, identity, on_fatal, true)
     }
 
     fn start(dir: &Path, found: open::OnDisk, on_fatal: OnFatal) -> Result<Engine, EngineError> {

@@ -1,12 +1,12 @@
 //! Opening the engine: what is there is checked, and what cannot be trusted is removed.
 
-use super::table_lists;
 use super::write::ingest;
 use super::{
     BLOCK_CACHE_BYTES, CONSISTENT_INDEX_ROW, DAMAGED_MARKER, ENGINE_THREADS, Engine, FIRST,
     IDENTITY_ROW, LAST_LEVEL_ROW, OnFatal, PRIVATE, Position, REVISION_ROW, REVISIONS, STATE,
     TABLE_BYTES, TERM_ROW, row_key,
 };
+use super::{index_files, table_lists};
 use crate::wal::Metadata;
 use bytes::Bytes;
 use fjall::compaction::Leveled;
@@ -112,6 +112,7 @@ pub(super) fn open(
     dir: &Path,
     identity: Metadata,
     on_fatal: OnFatal,
+    keeps_index: bool,
 ) -> Result<Opened, EngineError> {
     remove_aside(dir)?;
     if std::fs::symlink_metadata(dir).is_ok_and(|found| !found.is_dir()) {
@@ -148,7 +149,7 @@ pub(super) fn open(
         }
     };
     if let OpenKind::Rebuilt(reason) = &kind {
-        clear(dir, reason)?;
+        clear(dir, reason, keeps_index)?;
     }
     let found = std::panic::catch_unwind(AssertUnwindSafe(|| create(dir, identity)))
         .unwrap_or_else(|_| Err("it panicked".into()))
@@ -175,7 +176,7 @@ impl Engine {
 
 /// Empties the directory. The marker goes last, so that half of an engine is never taken for one.
 /// It is not renamed instead: in a container, directories of the image cannot be.
-fn clear(dir: &Path, reason: &str) -> Result<(), EngineError> {
+fn clear(dir: &Path, reason: &str, keeps_index: bool) -> Result<(), EngineError> {
     write_marker(dir, reason)?;
     for entry in std::fs::read_dir(dir).map_err(io(dir))? {
         let entry = entry.map_err(io(dir))?;
@@ -183,6 +184,7 @@ fn clear(dir: &Path, reason: &str) -> Result<(), EngineError> {
         let removed = match entry.file_type() {
             Ok(kind) if kind.is_dir() => std::fs::remove_dir_all(&path),
             _ if entry.file_name() == DAMAGED_MARKER => Ok(()),
+            _ if keeps_index && index_files::number_of(&entry.file_name()).is_some() => Ok(()),
             _ => std::fs::remove_file(&path),
         };
         removed.map_err(io(&path))?;
