@@ -42,16 +42,15 @@ impl Renewals {
         self.0.write().remove(&id).map(|open| open.end.into_inner())
     }
 
-    /// When the lease ends, if that is after `now`; closes it otherwise.
-    pub(super) fn end_after(&self, id: LeaseId, now: Instant) -> Option<Instant> {
+    /// When the lease ends, if it is open. Closes it unless that is after `now`.
+    pub(super) fn end_closing_if_over(&self, id: LeaseId, now: Instant) -> Option<Instant> {
         // IMPORTANT: both in one step, or a renewal that was granted in between would be lost.
         let mut leases = self.0.write();
         let end = leases.get(&id).map(|open| *open.end.lock())?;
-        if end > now {
-            return Some(end);
+        if end <= now {
+            leases.remove(&id);
         }
-        leases.remove(&id);
-        None
+        Some(end)
     }
 
     pub(super) fn clear(&self) {

@@ -328,7 +328,7 @@ impl Schedule {
             }
             let Some(entry) = self.leases.get_mut(&id) else { break };
             let Phase::Until(known) = entry.phase else { break };
-            let end = self.renewals.end_after(id, now).unwrap_or(known);
+            let end = self.renewals.end_closing_if_over(id, now).unwrap_or(known);
             if end > at {
                 // It was renewed since.
                 entry.phase = Phase::Until(end);
