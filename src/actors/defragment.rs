@@ -1,16 +1,24 @@
 //! Defragmenting: etcd's database file is written anew, without room for more, then the size that
 //! is told becomes the part that is in use. Nothing waits for it but its caller.
 
+mod schedule;
+
 use crate::actors::checkpointer::CheckpointerHandle;
 use crate::actors::messages::ToStore;
+use crate::actors::published::Published;
 use actix::Recipient;
 use rusd_base::clock::{Clock, SystemClock};
 use rusd_base::{pinned_path, threads};
 use rusd_mvcc::Reader;
 use rusd_obs::metrics::metrics;
 use rusd_storage::engine::Current;
+use schedule::{DefragSchedule, FileUsage};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{oneshot, watch};
+
+/// How often the sizes are checked for an automatic run.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// What a member does about the engine's files when it is asked to.
 #[derive(Clone)]
@@ -28,22 +36,22 @@ pub struct Defragmenter {
 }
 
 /// Marks one as running, for `/metrics` and the health service.
-struct Running<'a>(&'a Defragmenter);
+struct Running<'a>(Option<&'a watch::Sender<bool>>);
 
 impl<'a> Running<'a> {
-    fn begin(parts: &'a Defragmenter) -> Running<'a> {
+    fn begin(serving: Option<&'a watch::Sender<bool>>) -> Running<'a> {
         metrics().defrag_inflight.set(1);
-        if let Some(serving) = &parts.serving {
+        if let Some(serving) = serving {
             serving.send_replace(false);
         }
-        Running(parts)
+        Running(serving)
     }
 }
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
         metrics().defrag_inflight.set(0);
-        if let Some(serving) = &self.0.serving {
+        if let Some(serving) = self.0 {
             serving.send_replace(true);
         }
     }
@@ -58,7 +66,7 @@ impl Defragmenter {
         let running = tokio::spawn(async move {
             let turn = Arc::clone(&parts.turn);
             let _turn = turn.lock().await;
-            parts.run().await.map_err(|error| pinned_path::resolve(&error).into_owned())
+            parts.run(false).await.map_err(|error| pinned_path::resolve(&error).into_owned())
         });
         running.await.unwrap_or_else(|error| Err(error.to_string()))
     }
@@ -70,8 +78,33 @@ impl Defragmenter {
         synced.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 
-    async fn run(&self) -> Result<(), String> {
-        let _running = Running::begin(self);
+    /// Defragments whenever `schedule.rs` says so, until it is dropped. `quota` is in bytes.
+    pub async fn run_automatically(&self, state: &Published, quota: Option<u64>) {
+        let mut schedule = DefragSchedule::default();
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            // The sizes are about to change while a compaction or a requested run goes on.
+            let is_compacting = state.compacted() < self.reader.compact_revision();
+            let turn = self.turn.try_lock().ok();
+            let (size, in_use) = (self.reader.size_bytes(), self.reader.size_in_use_bytes());
+            let rank = state.members().iter().filter(|it| it.id < state.member_id.0).count();
+            let usage = FileUsage { size, in_use, quota };
+            let due = schedule.poll(SystemClock.now(), usage, rank as u32);
+            let Some(reason) = due.filter(|_| turn.is_some() && !is_compacting) else { continue };
+            tracing::info!(reason, "starting an automatic defragmentation");
+            let result = self.run(true).await;
+            if let Err(error) = &result {
+                let error = &*pinned_path::resolve(error);
+                tracing::warn!(error, "gave up an automatic defragmentation");
+            }
+            let label = if result.is_ok() { "finished" } else { "given_up" };
+            metrics().auto_defrags.with_label_values(&[label]).inc();
+            schedule.ended(SystemClock.now(), result.is_ok());
+        }
+    }
+
+    async fn run(&self, is_automatic: bool) -> Result<(), String> {
+        let _running = Running::begin(self.serving.as_deref().filter(|_| !is_automatic));
         let begun = SystemClock.now();
         let (size, in_use) = (self.reader.size_bytes(), self.reader.size_in_use_bytes());
         tracing::info!(
@@ -80,7 +113,11 @@ impl Defragmenter {
             "defragmenting"
         );
         let stopping = |_| "the member is stopping".to_owned();
-        self.checkpointer.shrink().await.map_err(stopping)??;
+        let written = match is_automatic {
+            true => self.checkpointer.shrink_if_harmless(),
+            false => self.checkpointer.shrink(),
+        };
+        written.await.map_err(stopping)??;
         let (done, shrunk) = oneshot::channel();
         self.store.do_send(ToStore::Shrink(done));
         shrunk.await.map_err(stopping)?;

@@ -103,6 +103,19 @@ pub fn spawn_monitors(
 ) {
     spawn_tick_advance(core.clone(), config);
     tokio::spawn(monitor_version(core.clone(), connector.clone(), stopping.clone()));
+    if config.auto_defrag {
+        let quota = match config.quota_backend_bytes {
+            0 => Some(rusd_state::apply::QUOTA_BYTES_DEFAULT),
+            bytes => u64::try_from(bytes).ok(),
+        };
+        let (core, mut stopping) = (core.clone(), stopping.clone());
+        tokio::spawn(async move {
+            tokio::select! {
+                () = core.defragmenter.run_automatically(&core.shared, quota) => {}
+                _ = stopping.wait_for(|is_stopping| *is_stopping) => {}
+            }
+        });
+    }
     let interval = config.experimental_downgrade_check_time;
     if !interval.is_zero() {
         let (core, connector, stopping) = (core.clone(), connector.clone(), stopping.clone());

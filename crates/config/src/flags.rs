@@ -449,6 +449,7 @@ pub const FLAGS: &[Flag] = &[
     f(UNSAFE, "force-new-cluster", Bool, "false", W, "Make a cluster of one member out of this member's data."),
     f(UNSAFE, "unsafe-no-fsync", Bool, "false", W, "Do not wait for the disk; a crash loses data."),
 
+    f(BEYOND, "auto-defrag", Bool, "true", W, "Defragment in the background when more than half of the database file stays free, or when free space brings it near the quota."),
     f(BEYOND, "client-cert-allowed-cn", Texts, "", W, "Common names of which a client certificate must have one; etcd has only the key for it."),
     f(BEYOND, "feature-gates", Gates, "", W, "What etcd switches so since 3.6 instead of by experimental flags, as Name=true,Name=false."),
     f(BEYOND, "memory-limit", Memory, "0", W, "Memory for caches, requests and responses together; the keys come on top. Bytes, a size (512Mi, 1.5GB), or a percentage of what the control group or the machine has (0: 50%)."),
@@ -519,7 +520,7 @@ pub fn help(minor: &Minor) -> String {
 /// The text of docs/flags.md.
 pub fn markdown() -> String {
     let mut out = format!(
-        "# Flags\n\nGenerated from the table in `src/cli/flags.rs`; a test compares the two. \
+        "# Flags\n\nGenerated from the table in `rusd_config::flags`; a test compares the two. \
          Names and defaults are etcd {}'s.\n\nEvery flag can be set by its environment \
          variable, or by its key in a `--config-file`. Where etcd 3.6 has dropped \
          `experimental-` from a name, the flag, variable and key are taken by both names; with \

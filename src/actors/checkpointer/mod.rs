@@ -38,6 +38,7 @@ use rusd_state::replica::{CatchUp, Point};
 use rusd_storage::checkpoint::{Checkpoint, CheckpointError, Way};
 use rusd_storage::engine::{Current, Engine};
 use rusd_storage::snap::{self, Received, Snap};
+use rusd_storage::space::{self, RESUME_MARGINS};
 use rusd_storage::wal::Released;
 use scrub::Scrubber;
 use std::collections::VecDeque;
@@ -81,8 +82,17 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 /// `--snapshot-count` wants them, and they are to be those that an etcd has; each holds a tree.
 const SNAPS_MAX: usize = 8;
 
-/// Who waits for a smaller file.
-type Shrinking = oneshot::Sender<Result<(), String>>;
+/// No checkpoint is written during a defragmentation. An automatic one is given up at this lag,
+/// well before writes would be throttled.
+const OPTIONAL_SHRINK_LAG_BYTES_MAX: u64 = CHECKPOINT_LAG_BYTES / 2;
+
+/// A request to defragment the file.
+#[derive(Debug)]
+struct ShrinkRequest {
+    reply: oneshot::Sender<Result<(), String>>,
+    /// It is given up rather than throttle writes or fill the disk.
+    is_optional: bool,
+}
 
 /// A database that is to take the place of the file and the engine.
 #[derive(Debug)]
@@ -105,7 +115,7 @@ struct Mail {
     recorded: Option<u64>,
     released: Vec<Released>,
     /// Who waits for the file to become as small as it can be.
-    shrink: Vec<Shrinking>,
+    shrink: Vec<ShrinkRequest>,
     /// With who waits for the machine.
     install: Option<(Replacement, Recipient<ToStore>)>,
     stop: bool,
@@ -181,9 +191,18 @@ impl CheckpointerHandle {
     /// Has the file give back the room that it does not need. The answer comes when it has, or
     /// could not; none if the member stops before.
     pub fn shrink(&self) -> oneshot::Receiver<Result<(), String>> {
-        let (shrinking, shrunk) = oneshot::channel();
-        self.tell(|mail| mail.shrink.push(shrinking));
-        shrunk
+        self.request_shrink(false)
+    }
+
+    /// As [`CheckpointerHandle::shrink`], but fails rather than throttle writes or fill the disk.
+    pub fn shrink_if_harmless(&self) -> oneshot::Receiver<Result<(), String>> {
+        self.request_shrink(true)
+    }
+
+    fn request_shrink(&self, is_optional: bool) -> oneshot::Receiver<Result<(), String>> {
+        let (reply, result) = oneshot::channel();
+        self.tell(|mail| mail.shrink.push(ShrinkRequest { reply, is_optional }));
+        result
     }
 
     fn tell(&self, put: impl FnOnce(&mut Mail)) {
@@ -278,7 +297,7 @@ struct Worker {
     /// Snapshots that are wanted and not yet written, in order.
     snaps: VecDeque<Point>,
     hurry: bool,
-    shrink: Vec<Shrinking>,
+    shrink: Vec<ShrinkRequest>,
     rest: Rest,
     /// The pause after the next error.
     retry: Duration,
@@ -289,6 +308,15 @@ struct Worker {
     purge_at: Instant,
     /// Since when another program has had the file open.
     copied_since: Option<Instant>,
+}
+
+/// Why an optional defragmentation must not go on.
+fn shrink_harm(state: &Published) -> Option<&'static str> {
+    if state.is_disk_full() {
+        return Some("the disk is full");
+    }
+    let is_lagging = state.checkpoint_lag() >= OPTIONAL_SHRINK_LAG_BYTES_MAX;
+    is_lagging.then_some("writes would soon be throttled")
 }
 
 impl Worker {
@@ -422,15 +450,7 @@ impl Worker {
         let (way, cost) = self.next();
         let affordable = self.budget.affords(cost) || self.slows_writes();
         if !self.shrink.is_empty() {
-            let written = self.write(way, true);
-            let mut pace = self.pace();
-            self.parts.checkpoint.free_replaced(&mut pace);
-            let told = written.as_ref().map_or_else(|error| Err(error.to_string()), |()| Ok(()));
-            for shrinking in self.shrink.drain(..) {
-                // Its caller may have gone.
-                let _ = shrinking.send(told.clone());
-            }
-            written?;
+            self.defragment()?;
         } else if self.is_behind() && (affordable || (wanted && self.hurry)) {
             self.write(way, true)?;
         }
@@ -440,6 +460,33 @@ impl Worker {
         }
         self.retry = RETRY_MIN;
         Ok(())
+    }
+
+    fn is_shrink_optional(&self) -> bool {
+        !self.shrink.is_empty() && self.shrink.iter().all(|request| request.is_optional)
+    }
+
+    /// Replaces the file and replies to the requests. The failure of an optional run is not
+    /// returned, so that it does not delay the next checkpoint.
+    fn defragment(&mut self) -> Result<(), String> {
+        let is_optional = self.is_shrink_optional();
+        let bytes = self.parts.reader.size_in_use_bytes();
+        let result = if is_optional && !space::has_room(&self.parts.dir, bytes, RESUME_MARGINS) {
+            Err(format!("the disk has no space for a copy of {bytes} bytes"))
+        } else {
+            self.write(Way::Replace, true).map_err(|error| {
+                let is_interrupted = is_optional && matches!(error, CheckpointError::Stopped);
+                let harm = shrink_harm(&self.parts.shared).filter(|_| is_interrupted);
+                harm.map_or_else(|| error.to_string(), str::to_owned)
+            })
+        };
+        let mut pace = self.pace();
+        self.parts.checkpoint.free_replaced(&mut pace);
+        for request in self.shrink.drain(..) {
+            // Its caller may have gone.
+            let _ = request.reply.send(result.clone());
+        }
+        if is_optional { Ok(()) } else { result }
     }
 
     /// What is asked after each part that was written and synced: it rests, unless nobody writes,
@@ -466,7 +513,8 @@ impl Worker {
         let begun = self.parts.clock.now();
         let log_bytes = self.parts.shared.log_bytes();
         let mut rest = self.pace();
-        let mut pace = || !paced || rest();
+        let watched = self.is_shrink_optional().then(|| self.parts.shared.clone());
+        let mut pace = || !paced || watched.as_deref().and_then(shrink_harm).is_none() && rest();
         let engine = self.parts.engine.now();
         let expected = match way {
             Way::Grow => self.parts.shared.checkpoint_lag(),

@@ -3,6 +3,7 @@
 mod admission;
 mod answers;
 mod auth;
+mod auto_defrag;
 mod behind;
 mod check_cluster;
 mod check_data;

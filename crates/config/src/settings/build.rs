@@ -329,6 +329,7 @@ impl Config {
             snapshot_catchup_entries: v.u64("experimental-snapshot-catchup-entries"),
             quota_backend_bytes: v.i64("quota-backend-bytes"),
             memory_limit: v.u64("memory-limit"),
+            auto_defrag: v.bool("auto-defrag"),
             max_txn_ops: count("max-txn-ops"),
             max_request_bytes: count("max-request-bytes"),
             max_concurrent_streams: match narrow(v.u64("max-concurrent-streams"), u32::MAX) {

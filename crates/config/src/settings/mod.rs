@@ -62,6 +62,8 @@ pub struct Config {
     pub quota_backend_bytes: i64,
     /// Bytes of memory besides the keys; 0: the usual part of what there is.
     pub memory_limit: u64,
+    /// Whether the member defragments by itself.
+    pub auto_defrag: bool,
     pub max_txn_ops: usize,
     pub max_request_bytes: usize,
     pub max_concurrent_streams: u32,

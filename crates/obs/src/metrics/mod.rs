@@ -296,6 +296,7 @@ table! {
     checkpoint_bytes: IntCounter = "rusd_checkpoint_bytes_total", "Bytes written to the database file.";
     checkpoint_index: IntGauge = "rusd_checkpoint_index", "Raft index that the database file has reached.";
     start_used_saved_index: IntGauge = "rusd_start_used_saved_index", "1 if the member started from its saved key index, 0 if it read every revision.";
+    auto_defrags: IntCounterVec = "rusd_auto_defrag_total", "Automatic defragmentations, by whether they finished or were given up.", labels["result"];
     checkpoint_failures: IntCounter = "rusd_checkpoint_failures_total", "Checkpoints and snapshot files that could not be written.";
     store_agreed_index: IntGauge = "rusd_store_agreed_index", "Newest entry that is known to have done the same on another member.";
     store_disputed_index: IntGauge = "rusd_store_disputed_index", "Entry that has done something else on another member, while it is open who is right; otherwise 0.";

@@ -1,0 +1,59 @@
+//! A member defragments by itself when free space brings its file near the quota.
+
+use super::daemon::{Member, single_with};
+use rusd::pb::etcdserverpb as rpc;
+use rusd::pb::etcdserverpb::alarm_request::AlarmAction;
+use std::time::Duration;
+
+const FINISHED: &str = "rusd_auto_defrag_total{result=\"finished\"}";
+
+fn file_bytes(member: &Member) -> u64 {
+    std::fs::metadata(member.data_dir().join("member/snap/db")).unwrap().len()
+}
+
+/// Leaves a file of 110 MB with one small key.
+async fn fill_and_free(member: &Member) {
+    for _ in 0..110 {
+        member.put_bytes("key", 1_000_000).await.unwrap();
+    }
+    member.until("the file has the values", async || file_bytes(member) > 110_000_000).await;
+    member.compact(member.put("key", "kept").await.unwrap()).await;
+}
+
+#[tokio::test]
+async fn auto_defrag_shrinks_the_file_unless_disabled_and_leaves_alarms() {
+    let mut member = single_with(&["--quota-backend-bytes=130000000"], "").await;
+    member.stop().await;
+    member.set("ETCD_AUTO_DEFRAG", "false");
+    member.run("").await;
+    fill_and_free(&member).await;
+    let no_space = rpc::AlarmType::Nospace as i32;
+    let raised = member.alarm(AlarmAction::Activate, member.id().await, no_space).await;
+    // Longer than a run would take to become due.
+    tokio::time::sleep(Duration::from_secs(15)).await;
+    assert!(file_bytes(&member) > 110_000_000);
+
+    member.set("ETCD_AUTO_DEFRAG", "true");
+    member.restart("").await;
+    member.measures(FINISHED, "1").await;
+    assert!(file_bytes(&member) < 1_000_000 && member.status().await.db_size < 1_000_000);
+    assert_eq!(member.alarm(AlarmAction::Get, 0, 0).await, raised);
+    member.restart("").await;
+    let request = rpc::RangeRequest { key: "key".into(), ..Default::default() };
+    assert!(member.kv().range(request).await.unwrap().into_inner().kvs[0].ends_with(b"kept"));
+}
+
+#[tokio::test]
+async fn auto_defrag_gives_up_on_a_full_disk() {
+    let flag = tempfile::tempdir().unwrap();
+    let full = flag.path().join("full");
+    let failpoints = format!("disk-room=return(while {})", full.display());
+    let member = single_with(&["--quota-backend-bytes=130000000"], &failpoints).await;
+    fill_and_free(&member).await;
+    std::fs::write(&full, "").unwrap();
+    member.measures("rusd_auto_defrag_total{result=\"given_up\"}", "1").await;
+    member.logged("the disk has no space for a copy").await;
+    assert_eq!(member.metric("rusd_checkpoint_failures_total").await.as_deref(), Some("0"));
+    std::fs::remove_file(&full).unwrap();
+    member.until("puts work", async || member.put("key", "later").await.is_ok()).await;
+}
