@@ -11,7 +11,7 @@
 //!
 //! `policy.rs` decides all of that, without a clock or a thread; `driver.rs` carries it out.
 //! Raft, apply and leases never call it. Watch streams have a pool that never blocks or resets
-//! (`base/backpressure.rs`). docs/scale.md has the limits and the metrics.
+//! (`base/backpressure.rs`). docs/scale.md has the limits.
 
 mod driver;
 mod permit;
