@@ -242,6 +242,7 @@ fn uses(code: &str) -> BTreeSet<String> {
             found.insert(rest.chars().take_while(inside).collect());
         }
     }
+    found.remove("");
     found
 }
 

@@ -1,5 +1,5 @@
 //! Types and helpers that every crate shares: ids, etcd's errors, limits, the clock, URLs, thread
-//! pools and the etcd version to emulate. It knows nothing of keys, Raft or the network.
+//! pools and the etcd version to emulate. It never touches keys, Raft or the network.
 
 pub mod backpressure;
 pub mod cgroup;

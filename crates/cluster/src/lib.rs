@@ -1,5 +1,5 @@
-//! Cluster membership: member ids, the member table, the cluster version, and the rules for changing
-//! them. [`v2`] is etcd's old store, which holds the members in `.snap` files.
+//! Cluster membership: member ids, the member table, the cluster version, and the rules for
+//! changing them. [`v2`] is etcd's old store, which holds the members in `.snap` files.
 //!
 //! It is deterministic, and never does I/O or reads a clock.
 

@@ -3,9 +3,9 @@
 //! engine's last level, too: once it has revisions, nothing else has them but the log for a while.
 //!
 //! A growth writes what changed where the file has room, and then names it in the older meta page,
-//! as bbolt's own transactions do (`checkpoint/incremental.rs`): the file is valid at every instant, and
-//! it stays the same file, so that whoever waits for its lock waits for the right one. A
-//! replacement writes another file and renames it; that is how the first one comes, and how room
+//! as bbolt's own transactions do (`checkpoint/incremental.rs`): the file is valid at every
+//! instant, and it stays the same file, so that whoever waits for its lock waits for the right one.
+//! A replacement writes another file and renames it; that is how the first one comes, and how room
 //! that is no longer needed is given back.
 
 mod incremental;

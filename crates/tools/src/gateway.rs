@@ -1,5 +1,5 @@
-//! `gateway start`: a TCP proxy before the members, for programs that know one address. It finds out who
-//! the members are, and has a proxy carry the connections (etcd v3.5.17
+//! `gateway start`: a TCP proxy before the members, for programs that know one address. It finds
+//! out who the members are, and has a proxy carry the connections (etcd v3.5.17
 //! `server/etcdmain/gateway.go`).
 
 pub mod args;

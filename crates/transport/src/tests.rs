@@ -186,6 +186,10 @@ impl std::io::Write for Log {
 
 impl Log {
     pub(super) fn capture() -> (Self, tracing::subscriber::DefaultGuard) {
+        // While there is only one subscriber, tracing asks the thread that first reaches an event
+        // whether it is wanted, and caches that. A test without a subscriber would silence it.
+        static SECOND: std::sync::OnceLock<tracing::Dispatch> = std::sync::OnceLock::new();
+        SECOND.get_or_init(|| tracing::Dispatch::new(tracing_subscriber::registry()));
         let log = Self::default();
         let writer = log.clone();
         let subscriber =

@@ -105,7 +105,7 @@ fn served(callers: &[(FlowKey, u64, u64)]) -> Vec<u64> {
     let mut running = std::collections::VecDeque::new();
     let mut idle: Vec<usize> =
         (0..callers.len()).flat_map(|at| vec![at; callers[at].2 as usize]).collect();
-    for step in 0..4_000 {
+    for step in 0..10_000 {
         for at in idle.drain(..) {
             let ((client, prefix), bytes, _) = callers[at];
             let flow = (client, if prefix == u64::MAX { 1_000 * step + at as u64 } else { prefix });

@@ -88,7 +88,7 @@ async fn what_a_start_compacts_does_not_go_to_the_file_first() {
     }
     member.kill();
     // The compaction is in the log, and has taken nothing out.
-    member.run("checkpoint-write=return;compact-step=sleep(60000)").await;
+    member.run("checkpoint-write=return;compact-step=1*off->sleep(60000)").await;
     let compaction = rpc::CompactionRequest { revision, physical: false };
     let _ = tokio::time::timeout(Duration::from_secs(2), member.kv().compact(compaction)).await;
     member.restart("").await;

@@ -45,7 +45,9 @@ async fn starts_from_the_index(member: &mut Member, keys: i64) {
 #[tokio::test]
 async fn restart_uses_the_saved_index_after_a_quiet_kill_a_stop_and_a_compaction() {
     let mut member = single("").await;
-    member.put_all((0..KEYS).map(|key| (key.to_string(), Vec::new()))).await;
+    for first in (0..KEYS).step_by(128) {
+        member.put_all((first..first + 128).map(|key| (key.to_string(), Vec::new()))).await;
+    }
     member.until("the index is saved", async || !index_files(&member).is_empty()).await;
 
     delete(&member, "1").await;

@@ -608,7 +608,7 @@ fn edits_of_a_tall_bucket_match_a_model() {
             let mut growth = grower.begin();
             growth.edit(b"lease", changes.into_iter()).unwrap();
             grower = growth.commit().unwrap();
-            assert!(sound(&twin.bytes())[&b"lease"[..]] == rows, "seed {seed}");
+            assert!(sound(&twin.file())[&b"lease"[..]] == rows, "seed {seed}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The saved key index (`mvcc/index_checkpoint.rs`): a file for each of its parts, beside the tables. Nothing
-//! is lost with them: a start that finds none, or a damaged one, looks at all rows.
+//! The saved key index (`mvcc/index_checkpoint.rs`): a file for each of its parts, beside the
+//! tables. Nothing is lost with them: a start that finds none, or a damaged one, looks at all rows.
 //!
 //! A file begins with the part's label, its own length and a sum of both. Then come pieces, each
 //! with its length and sum.

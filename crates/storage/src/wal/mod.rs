@@ -332,8 +332,8 @@ impl Wal {
         self.no_fsync = true;
     }
 
-    /// From now on each sync is noted, and the log does not open again with less: see [`sync_watermark`].
-    /// For a log that was just opened, since all of that is synced.
+    /// From now on each sync is noted, and the log does not open again with less: see
+    /// [`sync_watermark`]. For a log that was just opened, since all of that is synced.
     pub fn begin_promising(&mut self) {
         self.promise = Promise::begin(&self.dir, self.metadata, self.reach())
             .inspect_err(warn_of_promise)
