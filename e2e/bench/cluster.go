@@ -67,23 +67,6 @@ func (c *cluster) load(n int, key func(int) string, size int) {
 	})
 }
 
-// settle waits until the members have written nothing for a while, since both servers go on after a load.
-// rusd rests for up to two seconds in between.
-func (c *cluster) settle() {
-	const quiet, limit = 3 * time.Second, 2 * time.Minute
-	before := 0.0
-	for last, end := time.Now(), time.Now().Add(limit); time.Since(last) < quiet && time.Now().Before(end); {
-		time.Sleep(100 * time.Millisecond)
-		written := 0.0
-		for _, n := range c.nodes {
-			written += n.Written()
-		}
-		if written != before {
-			before, last = written, time.Now()
-		}
-	}
-}
-
 // usage is what the members have taken so far: seconds of CPU, and bytes written, of which the log and etcd's
 // database file are parts.
 type usage struct{ cpu, written, log, database float64 }

@@ -32,12 +32,12 @@ func syncer() func() error {
 // repeated is a line of something that the bench does itself, one time after the other.
 func repeated(name string, times int, do func()) sample {
 	var took []float64
-	begin, own := time.Now(), ownCPU()
+	begin, own := time.Now(), harness.OwnCPU()
 	for range times {
 		took = append(took, once(do).Took...)
 	}
 	s := timed(took, time.Since(begin))
-	s.Row, s.CPU = name, (ownCPU()-own)*1000/float64(times)
+	s.Row, s.CPU = name, (harness.OwnCPU()-own)*1000/float64(times)
 	return s
 }
 

@@ -80,9 +80,9 @@ func snapshots(c *cluster, r row) sample {
 		os.Remove(file)
 		plain.Took = append(plain.Took, copied(c.database()).Took...)
 		unkept.Took = append(unkept.Took, once(func() { step.Get(n.SaveSnapshot(os.DevNull)) }).Took...)
-		own, before := ownCPU(), c.used()
+		own, before := harness.OwnCPU(), c.used()
 		s.Took = append(s.Took, once(func() { step.Get(n.SaveSnapshot(file)) }).Took...)
-		client.CPU += (ownCPU() - own) * 1000 / turns
+		client.CPU += (harness.OwnCPU() - own) * 1000 / turns
 		s.CPU += (c.used().cpu - before.cpu) * 1000 / turns
 	}
 	s.RSS = c.peak()
@@ -125,7 +125,7 @@ func defragment(c *cluster, r row) (s sample) {
 	ask[*pb.DeleteRangeResponse](conn, &pb.DeleteRangeRequest{Key: []byte(keyName(0)), RangeEnd: []byte(keyName(r.preload / 2))})
 	// Deletions at the compacted revision would stay.
 	ask[*pb.CompactionResponse](conn, &pb.CompactionRequest{Revision: step.Get(c.nodes[0].Put("w", nil)), Physical: true})
-	c.settle()
+	harness.WaitForIdleDisk(c.nodes)
 	before := c.puts(pace, beforeIt, func() { time.Sleep(5 * time.Second) })
 	beside := c.puts(pace, besideIt, func() {
 		s = once(func() { ask[*pb.DefragmentResponse](conn, &pb.DefragmentRequest{}) })

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"rusd/e2e/harness"
@@ -93,7 +92,7 @@ func measure(r row, s server, tools string) (got sample, err error) {
 				key = func(i int) string { return r.key(order[i]) }
 			}
 			c.load(r.preload, key, r.size)
-			c.settle()
+			harness.WaitForIdleDisk(c.nodes)
 		}
 		if r.own != nil {
 			got = r.own(c, r)
@@ -173,11 +172,4 @@ func parseTool(out string) (s sample, ok bool) {
 	number := func(text string) float64 { n, _ := strconv.ParseFloat(text, 64); return n }
 	pcts = pcts[len(pcts)-2:]
 	return sample{Rate: number(rates[len(rates)-1][1]), P50: number(pcts[0][2]) * 1000, P99: number(pcts[1][2]) * 1000}, true
-}
-
-// ownCPU is the seconds that this process has taken.
-func ownCPU() float64 {
-	var used syscall.Rusage
-	step.Must(syscall.Getrusage(syscall.RUSAGE_SELF, &used))
-	return time.Duration(used.Utime.Nano() + used.Stime.Nano()).Seconds()
 }

@@ -203,7 +203,7 @@ func byJSON(c *cluster, r row) sample {
 func compaction(c *cluster, r row) (s sample) {
 	const keys, pace = 10_000, 2000
 	c.load(r.total, func(i int) string { return keyName(i % keys) }, 100)
-	c.settle()
+	harness.WaitForIdleDisk(c.nodes)
 	before := c.puts(pace, beforeIt, func() { time.Sleep(10 * time.Second) })
 	beside := c.puts(pace, besideIt, func() {
 		revision := c.revision()

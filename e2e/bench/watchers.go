@@ -63,7 +63,7 @@ func fanOut(c *cluster, r row) (s sample) {
 	defer cancel()
 	each := r.events / r.clients
 	streams := c.watch(ctx, r, each, func(int) *pb.WatchCreateRequest { return &pb.WatchCreateRequest{Key: []byte("event")} })
-	before, own := c.used(), ownCPU()
+	before, own := c.used(), harness.OwnCPU()
 	for range r.total {
 		time.Sleep(20 * time.Millisecond)
 		began := time.Now()
@@ -78,7 +78,7 @@ func fanOut(c *cluster, r row) (s sample) {
 		s.Took = append(s.Took, milliseconds(began))
 	}
 	s.RSS, s.CPU = c.peak(), (c.used().cpu-before.cpu)*1000/float64(r.total)
-	s.more = []sample{{Row: theClient, CPU: (ownCPU() - own) * 1000 / float64(r.total)}}
+	s.more = []sample{{Row: theClient, CPU: (harness.OwnCPU() - own) * 1000 / float64(r.total)}}
 	return s
 }
 
@@ -93,7 +93,7 @@ func laggards(c *cluster, r row) (s sample) {
 		return &pb.WatchCreateRequest{Key: []byte("k"), RangeEnd: []byte{0}}
 	})
 	c.load(r.total, keyName, 1024)
-	c.settle()
+	harness.WaitForIdleDisk(c.nodes)
 	peak := c.peak()
 	catchUp := func(stream pb.Watch_WatchClient) sample {
 		wait()

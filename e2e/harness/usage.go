@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"rusd/e2e/step"
 )
 
 // proc is a file that the kernel has about the process, "" when there is none.
@@ -35,6 +37,68 @@ func (n *Node) ForgetPeak() error {
 
 // Written is how many bytes the process has sent to the disk.
 func (n *Node) Written() float64 { return float64(number(n.proc("io"), "write_bytes:")) }
+
+// NetWritten is Written without the bytes that never reached the disk, because their file was truncated or removed.
+func (n *Node) NetWritten() float64 {
+	io := n.proc("io")
+	return float64(number(io, "write_bytes:") - number(io, "cancelled_write_bytes:"))
+}
+
+// WaitForIdleDisk waits until the members have written nothing for a while, since both servers go on after a load.
+// rusd pauses for up to two seconds in between.
+func WaitForIdleDisk(nodes []*Node) {
+	const quiet, limit = 3 * time.Second, 2 * time.Minute
+	before := 0.0
+	for last, end := time.Now(), time.Now().Add(limit); time.Since(last) < quiet && time.Now().Before(end); {
+		time.Sleep(100 * time.Millisecond)
+		written := 0.0
+		for _, n := range nodes {
+			written += n.Written()
+		}
+		if written != before {
+			before, last = written, time.Now()
+		}
+	}
+}
+
+// A SwitchCounter counts the context switches of running members, voluntary or not. The kernel reports them by thread
+// and only while the thread lives, so a thread that exits loses those since the last Poll.
+type SwitchCounter struct {
+	nodes    []*Node
+	byThread map[string]int64
+	total    int64
+}
+
+// NewSwitchCounter starts counting at zero.
+func NewSwitchCounter(nodes []*Node) *SwitchCounter {
+	c := &SwitchCounter{nodes: nodes, byThread: map[string]int64{}}
+	c.Poll()
+	c.total = 0
+	return c
+}
+
+// Poll returns the count so far.
+func (c *SwitchCounter) Poll() int64 {
+	for _, n := range c.nodes {
+		for _, thread := range step.Get(os.ReadDir(fmt.Sprintf("/proc/%d/task", n.Pid()))) {
+			status := n.proc("task/" + thread.Name() + "/status")
+			if status == "" {
+				continue // It has just exited.
+			}
+			count := number(status, "voluntary_ctxt_switches:") + number(status, "nonvoluntary_ctxt_switches:")
+			c.total += count - c.byThread[thread.Name()]
+			c.byThread[thread.Name()] = count
+		}
+	}
+	return c.total
+}
+
+// OwnCPU is the CPU time of this process, in seconds.
+func OwnCPU() float64 {
+	var used unix.Rusage
+	step.Must(unix.Getrusage(unix.RUSAGE_SELF, &used))
+	return time.Duration(used.Utime.Nano() + used.Stime.Nano()).Seconds()
+}
 
 // CPU is how many seconds of it the process has spent, 0 when there is none.
 func (n *Node) CPU() float64 {

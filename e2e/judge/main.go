@@ -25,6 +25,7 @@ import (
 	"rusd/e2e/judge/http1"
 	"rusd/e2e/judge/importing"
 	"rusd/e2e/judge/join"
+	"rusd/e2e/judge/k8sload"
 	"rusd/e2e/judge/kill"
 	"rusd/e2e/judge/kubernetes"
 	"rusd/e2e/judge/leases"
@@ -64,6 +65,7 @@ var commands = []harness.Command{
 	http1.Command,
 	importing.Command,
 	join.Command,
+	k8sload.Command,
 	kill.Command,
 	kubernetes.Command,
 	leases.Command,

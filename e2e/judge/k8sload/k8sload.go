@@ -1,0 +1,60 @@
+// Package k8sload has the tests that run the Kubernetes workload.
+package k8sload
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"rusd/e2e/harness"
+	"rusd/e2e/step"
+	"rusd/e2e/workload/k8s"
+)
+
+const mib = 1 << 20
+
+// Command measures one server, for profiling.
+var Command = harness.Command{
+	Name:     "k8s-load",
+	Help:     "the Kubernetes workload of the benchmarks on one server: verifies every response, and prints the cost per call",
+	Programs: []harness.Program{harness.Server},
+	Run:      runLoad,
+}
+
+func runLoad(f *harness.Flags) {
+	var config k8s.Config
+	members := f.Int("members", 3, "members")
+	f.IntVar(&config.Nodes, "nodes", 5000, "Kubernetes nodes; 5,000 make 800 calls a second")
+	f.IntVar(&config.Pods, "pods", 30_000, "pods of 6 KiB")
+	seconds := f.Int("seconds", 60, "length of the measured phase")
+	unpaced := f.Bool("unpaced", false, "send calls without pauses")
+	callers := f.Int("callers", k8s.DefaultCallers, "concurrent calls with --unpaced")
+	flags := f.String("flags", "", "more flags for the server, separated by spaces")
+	f.Parse()
+	if min(*members, *seconds, *callers) < 1 {
+		step.Failf("--members, --seconds and --callers must be positive")
+	}
+	if *unpaced {
+		config.UnpacedCallers = *callers
+	}
+	serverFlags := append([]string{"--log-level=error", "--quota-backend-bytes=17179869184"}, strings.Fields(*flags)...)
+	cluster := harness.Started(k8s.ClusterOptions(f.Rusd, *members, serverFlags...))
+	defer harness.StopAll(cluster)
+
+	r := k8s.Measure(cluster, config, time.Duration(*seconds)*time.Second, func() {
+		for _, m := range cluster {
+			status := step.Get(m.Status())
+			fmt.Printf("member %s pid %d dir %s addr %s leader %t\n", m.Name, m.Pid(), m.Dir, m.Addr, status.Leader == status.Header.MemberId)
+		}
+		fmt.Printf("measuring for %d s\n", *seconds)
+	})
+	fmt.Printf("calls                      %d in %.1f s, with %d compactions\n", r.Calls, r.Elapsed.Seconds(), r.Compactions)
+	fmt.Printf("calls per second           %.0f\n", r.CallsPerSecond())
+	fmt.Printf("CPU per call               %.4f ms\n", r.PerCall(r.CPUSeconds)*1000)
+	fmt.Printf("written per call           %.2f KiB\n", r.PerCall(r.WrittenBytes)/1024)
+	fmt.Printf("context switches per call  %.2f\n", r.PerCall(r.ContextSwitches))
+	fmt.Printf("write p50                  %.2f ms\n", r.WriteP50.Seconds()*1000)
+	fmt.Printf("write p99                  %.2f ms\n", r.WriteP99.Seconds()*1000)
+	fmt.Printf("peak memory                %d MiB\n", r.PeakRSSBytes/mib)
+	fmt.Printf("generator CPU per call     %.4f ms\n", r.PerCall(r.GeneratorCPUSeconds)*1000)
+}

@@ -1,0 +1,176 @@
+package k8s
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
+	"rusd/e2e/harness"
+)
+
+// listLimit is kube-apiserver's page size.
+const listLimit = 500
+
+// directCodec calls the generated methods of etcd's messages. gRPC's default codec reaches them by reflection.
+type directCodec struct{}
+
+// Name is empty, which keeps the content type at application/grpc.
+func (directCodec) Name() string { return "" }
+
+func (directCodec) Marshal(v any) ([]byte, error) {
+	return v.(interface{ Marshal() ([]byte, error) }).Marshal()
+}
+
+func (directCodec) Unmarshal(data []byte, v any) error {
+	return v.(interface{ Unmarshal([]byte) error }).Unmarshal(data)
+}
+
+var callOptions = []grpc.CallOption{grpc.ForceCodec(directCodec{})}
+
+// A caller makes one call at a time, and reuses its request and buffers.
+type caller struct {
+	load        *Load
+	modRevision pb.Compare_ModRevision
+	compare     pb.Compare
+	put         pb.PutRequest
+	get         pb.RangeRequest
+	putOp       *pb.RequestOp
+	txn         pb.TxnRequest
+}
+
+func (l *Load) newCaller() *caller {
+	c := &caller{load: l}
+	c.compare = pb.Compare{Target: pb.Compare_MOD, Result: pb.Compare_EQUAL, TargetUnion: &c.modRevision}
+	c.putOp = harness.Op(&c.put)
+	c.txn = pb.TxnRequest{Compare: []*pb.Compare{&c.compare}, Success: []*pb.RequestOp{nil}, Failure: []*pb.RequestOp{harness.Op(&c.get)}}
+	return c
+}
+
+func (c *caller) setKey(r *resource, id int) []byte {
+	key := r.appendKey(c.get.Key[:0], id)
+	c.get.Key, c.put.Key, c.compare.Key = key, key, key
+	return key
+}
+
+// compareAndSwap sends "If mod_revision == r Then op Else Get" for the current key, and returns the new revision.
+func (c *caller) compareAndSwap(ctx context.Context, conn *grpc.ClientConn, modRevision int64, op *pb.RequestOp) (int64, error) {
+	c.modRevision.ModRevision, c.txn.Success[0] = modRevision, op
+	var resp pb.TxnResponse
+	if err := conn.Invoke(ctx, "/etcdserverpb.KV/Txn", &c.txn, &resp, callOptions...); err != nil {
+		return 0, fmt.Errorf("write of %q: %w", c.get.Key, err)
+	}
+	if !resp.Succeeded {
+		return 0, fmt.Errorf("the compare of %q with its last acknowledged revision, %d, failed", c.get.Key, modRevision)
+	}
+	return resp.Header.Revision, nil
+}
+
+// write creates or updates an object, which the caller has locked.
+func (c *caller) write(ctx context.Context, conn *grpc.ClientConn, r *resource, id int, state *objectState, lease int64) error {
+	c.setKey(r, id)
+	c.put.Value, c.put.Lease = r.appendValue(c.put.Value[:0], id, state.version+1), lease
+	revision, err := c.compareAndSwap(ctx, conn, state.modRevision, c.putOp)
+	if err != nil {
+		return err
+	}
+	*state = objectState{revision, state.version + 1}
+	return nil
+}
+
+func (c *caller) writeWatched(ctx context.Context, conn *grpc.ClientConn, set *objectSet, id int) error {
+	set.writes.Add(1)
+	return c.write(ctx, conn, set.resource, id, &set.objects[id].objectState, 0)
+}
+
+func (c *caller) renewLease(ctx context.Context, conn *grpc.ClientConn) error {
+	set := c.load.leases
+	id := int(c.load.renewals.Add(1)) % len(set.objects)
+	set.objects[id].Lock()
+	defer set.objects[id].Unlock()
+	return c.writeWatched(ctx, conn, set, id)
+}
+
+func (c *caller) createEvent(ctx context.Context, conn *grpc.ClientConn) error {
+	return c.write(ctx, conn, events, int(c.load.events.Add(1)), &objectState{}, c.load.eventLease.Load())
+}
+
+// lockRandomPod locks a pod that exists.
+func (l *Load) lockRandomPod() (int, *object) {
+	for {
+		id := rand.IntN(int(l.livePods.Load()))
+		pod := &l.pods.objects[id]
+		pod.Lock()
+		if pod.modRevision != 0 {
+			return id, pod
+		}
+		pod.Unlock() // ResizePods has just deleted it.
+	}
+}
+
+func (c *caller) updatePod(ctx context.Context, conn *grpc.ClientConn) error {
+	id, pod := c.load.lockRandomPod()
+	defer pod.Unlock()
+	return c.writeWatched(ctx, conn, c.load.pods, id)
+}
+
+func (c *caller) createPod(ctx context.Context, conn *grpc.ClientConn, id int) error {
+	pod := &c.load.pods.objects[id]
+	pod.Lock()
+	defer pod.Unlock()
+	return c.writeWatched(ctx, conn, c.load.pods, id)
+}
+
+func (c *caller) deletePod(ctx context.Context, conn *grpc.ClientConn, id int) error {
+	pod := &c.load.pods.objects[id]
+	pod.Lock()
+	defer pod.Unlock()
+	c.load.pods.writes.Add(1)
+	_, err := c.compareAndSwap(ctx, conn, pod.modRevision, harness.Op(&pb.DeleteRangeRequest{Key: c.setKey(pods, id)}))
+	if err == nil {
+		pod.objectState = objectState{}
+	}
+	return err
+}
+
+func (c *caller) read(ctx context.Context, conn *grpc.ClientConn) error {
+	if c.load.reads.Add(1)%readsPerList == 0 {
+		return c.listNamespace(ctx, conn)
+	}
+	id, pod := c.load.lockRandomPod()
+	defer pod.Unlock()
+	key := c.setKey(pods, id)
+	var resp pb.RangeResponse
+	if err := conn.Invoke(ctx, "/etcdserverpb.KV/Range", &c.get, &resp, callOptions...); err != nil {
+		return fmt.Errorf("read of %q: %w", key, err)
+	}
+	if len(resp.Kvs) != 1 {
+		return fmt.Errorf("a read of %q returned %d keys", key, len(resp.Kvs))
+	}
+	return pods.verify(resp.Kvs[0], id, pod.objectState)
+}
+
+func (c *caller) listNamespace(ctx context.Context, conn *grpc.ClientConn) error {
+	liveBefore := int(c.load.livePods.Load())
+	namespace := rand.IntN(liveBefore) / podsPerNamespace
+	prefix := appendNamespace([]byte(pods.prefix), namespace)
+	req := pb.RangeRequest{Key: prefix, RangeEnd: harness.PrefixEnd(prefix), Limit: listLimit}
+	var resp pb.RangeResponse
+	if err := conn.Invoke(ctx, "/etcdserverpb.KV/Range", &req, &resp, callOptions...); err != nil {
+		return fmt.Errorf("list of %q: %w", prefix, err)
+	}
+	// Only the pods that existed throughout the call are certain.
+	first := namespace * podsPerNamespace
+	certain := min(min(liveBefore, int(c.load.livePods.Load()))-first, podsPerNamespace)
+	if len(resp.Kvs) < certain || len(resp.Kvs) > podsPerNamespace {
+		return fmt.Errorf("a list of %q returned %d pods, want %d", prefix, len(resp.Kvs), certain)
+	}
+	for i, kv := range resp.Kvs[:max(certain, 0)] {
+		if err := pods.verify(kv, first+i, stateOf(kv)); err != nil {
+			return fmt.Errorf("list of %q: %w", prefix, err)
+		}
+	}
+	return nil
+}

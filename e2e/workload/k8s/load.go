@@ -1,0 +1,332 @@
+// Package k8s generates the traffic that Kubernetes sends to etcd, and verifies every response and watch event.
+//
+// Each node renews its lease object every 10 s. For every ten renewals there are two pod updates, two new events and
+// two reads, of which one in 50 lists a namespace. Three clients stand for the API servers; each watches all leases
+// and pods.
+package k8s
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
+	"rusd/e2e/harness"
+	"rusd/e2e/step"
+)
+
+const (
+	apiServers    = 3
+	renewInterval = 10 * time.Second
+	readsPerList  = 50
+
+	// DefaultCallers is the usual number of concurrent calls in an unpaced run.
+	DefaultCallers = 128
+	// pacedCallers bounds the calls in flight in a paced run. Further calls queue, and the wait counts as latency.
+	pacedCallers = 1024
+	// drainTimeout is how long calls and watchers may take to finish after a run.
+	drainTimeout = 2 * time.Minute
+)
+
+type callKind int
+
+const (
+	renewal callKind = iota
+	podUpdate
+	newEvent
+	read
+)
+
+// callMix is the repeating sequence of calls.
+var callMix = [...]callKind{renewal, renewal, podUpdate, renewal, renewal, newEvent, renewal, read}
+
+const renewalsPerMix = 5
+
+// ClusterOptions returns the options of a cluster as kubeadm sets it up: mutual TLS and --snapshot-count=10000.
+func ClusterOptions(binary string, members int, flags ...string) harness.Opts {
+	return harness.Opts{Bins: harness.Copies(members, binary), TLS: "self", Extra: append([]string{"--snapshot-count=10000"}, flags...)}
+}
+
+// Config sizes the workload.
+type Config struct {
+	Nodes, Pods int
+	// MaxPods is the limit for ResizePods. The default is Pods.
+	MaxPods int
+	// UnpacedCallers, if not zero, replaces the schedule with this many callers that never pause.
+	UnpacedCallers int
+	// CompactInterval is the time between compactions. The default is kube-apiserver's five minutes.
+	CompactInterval time.Duration
+	// EventTTL is how long events live. The default is kube-apiserver's hour.
+	EventTTL time.Duration
+}
+
+// callInterval is the time between two calls on the schedule.
+func (c Config) callInterval() time.Duration {
+	return renewInterval * renewalsPerMix / time.Duration(c.Nodes*len(callMix))
+}
+
+// An objectSet is all objects of a watched resource.
+type objectSet struct {
+	*resource
+	objects []object
+	// writes counts those since the watches were created.
+	writes atomic.Int64
+}
+
+// A Load is the workload's clients on one cluster. The first error of any call or watcher ends it.
+type Load struct {
+	config   Config
+	ctx      context.Context
+	fail     context.CancelCauseFunc
+	conns    [apiServers]*grpc.ClientConn
+	watchers []*watcher
+
+	leases, pods *objectSet
+	// livePods is the number of pods, from 0 up, that calls may choose.
+	livePods                atomic.Int64
+	eventLease              atomic.Int64
+	renewals, events, reads atomic.Int64
+	compactedRevision       int64
+}
+
+// Start writes the initial objects to an empty cluster and opens the watches.
+func Start(members []*harness.Node, config Config) *Load {
+	if config.Nodes < 1 || config.Pods < 1 || config.UnpacedCallers < 0 || config.CompactInterval < 0 {
+		step.Failf("invalid workload: %+v", config)
+	}
+	config.CompactInterval = cmp.Or(config.CompactInterval, 5*time.Minute)
+	config.EventTTL = cmp.Or(config.EventTTL, time.Hour)
+	l := &Load{
+		config: config,
+		leases: &objectSet{resource: leases, objects: make([]object, config.Nodes)},
+		pods:   &objectSet{resource: pods, objects: make([]object, max(config.Pods, config.MaxPods))},
+	}
+	l.ctx, l.fail = context.WithCancelCause(context.Background())
+	l.livePods.Store(int64(config.Pods))
+	l.leases.preload(members[0], config.Nodes)
+	l.pods.preload(members[0], config.Pods)
+	revision := step.Get(members[0].Revision())
+	for i := range l.conns {
+		l.conns[i] = members[i%len(members)].Dial()
+		for _, set := range []*objectSet{l.leases, l.pods} {
+			w := newWatcher(set, revision)
+			l.watchers = append(l.watchers, w)
+			stream := w.open(l.ctx, l.conns[i])
+			go func() {
+				var err error
+				for err == nil {
+					err = stream.RecvMsg(w)
+				}
+				l.fail(fmt.Errorf("client %d's watch of %s: %w", i, set.prefix, err))
+			}()
+		}
+	}
+	return l
+}
+
+// preload creates the first count objects, many to a transaction.
+func (s *objectSet) preload(member *harness.Node, count int) {
+	const batch, workers = 100, 4
+	harness.Parallel(workers, (count+batch-1)/batch, func(i int) {
+		first, end := i*batch, min((i+1)*batch, count)
+		txn := &pb.TxnRequest{}
+		for id := first; id < end; id++ {
+			txn.Success = append(txn.Success, harness.Op(&pb.PutRequest{Key: s.appendKey(nil, id), Value: s.appendValue(nil, id, 1)}))
+		}
+		revision := step.Get(harness.Ask[*pb.TxnResponse](member, txn)).Header.Revision
+		for id := first; id < end; id++ {
+			s.objects[id].objectState = objectState{revision, 1}
+		}
+	})
+}
+
+// Close ends the watches, and a Run that is in progress.
+func (l *Load) Close() {
+	l.fail(context.Canceled)
+	for _, conn := range l.conns {
+		conn.Close()
+	}
+}
+
+// Stats describes a run as the clients saw it.
+type Stats struct {
+	Calls, Compactions int
+	// Elapsed lasts until the watchers have received every event.
+	Elapsed time.Duration
+	// Write latency counts from when a call was due.
+	WriteP50, WriteP99 time.Duration
+}
+
+// Run sends calls for the duration, then waits until every watcher has received every write. The background tasks
+// run at the same time, and must return when their context ends.
+func (l *Load) Run(duration time.Duration, background ...func(context.Context)) (stats Stats) {
+	// Calls have a deadline, as kube-apiserver's do, but share one timer.
+	ctx, cancel := context.WithTimeout(l.ctx, duration+drainTimeout)
+	defer cancel()
+	l.grantEventLease(ctx)
+	begin := time.Now()
+	running, stop := context.WithTimeout(l.ctx, duration)
+	defer stop()
+
+	var wg sync.WaitGroup
+	spawn := func(task func()) {
+		wg.Add(1)
+		go func() {
+			defer wg.Done()
+			if err := step.Try(task); err != nil {
+				l.fail(err)
+			}
+		}()
+	}
+	for _, task := range background {
+		spawn(func() { task(running) })
+	}
+	spawn(func() { stats.Compactions = l.compactRegularly(ctx, running) })
+	spawn(func() {
+		// kube-apiserver reuses a lease for a minute, or for 5% of the TTL if that is less.
+		for sleep(running, min(time.Minute, l.config.EventTTL/20)) {
+			l.grantEventLease(ctx)
+		}
+	})
+	var calls atomic.Int64
+	next := l.schedule(running, begin, duration)
+	latencies := make([][]time.Duration, cmp.Or(l.config.UnpacedCallers, pacedCallers))
+	for i := range latencies {
+		spawn(func() {
+			c := l.newCaller()
+			for due, ok := next(); ok; due, ok = next() {
+				number := int(calls.Add(1) - 1)
+				kind := callMix[number%len(callMix)]
+				step.Must(c.call(ctx, l.conns[number%apiServers], kind))
+				if kind != read {
+					latencies[i] = append(latencies[i], time.Since(due))
+				}
+			}
+		})
+	}
+	wg.Wait()
+	l.waitForWatchers()
+
+	stats.Calls, stats.Elapsed = int(calls.Load()), time.Since(begin)
+	if all := slices.Concat(latencies...); len(all) > 0 {
+		slices.Sort(all)
+		stats.WriteP50, stats.WriteP99 = all[len(all)/2], all[len(all)*99/100]
+	}
+	return stats
+}
+
+func (c *caller) call(ctx context.Context, conn *grpc.ClientConn, kind callKind) error {
+	switch kind {
+	case renewal:
+		return c.renewLease(ctx, conn)
+	case podUpdate:
+		return c.updatePod(ctx, conn)
+	case newEvent:
+		return c.createEvent(ctx, conn)
+	default:
+		return c.read(ctx, conn)
+	}
+}
+
+// schedule returns a function that blocks until the next call is due and returns that time, or false after the run.
+func (l *Load) schedule(running context.Context, begin time.Time, duration time.Duration) func() (time.Time, bool) {
+	if l.config.UnpacedCallers > 0 {
+		return func() (time.Time, bool) { return time.Now(), running.Err() == nil }
+	}
+	queue := make(chan time.Time)
+	go func() {
+		defer close(queue)
+		for offset := time.Duration(0); offset < duration; offset += l.config.callInterval() {
+			due := begin.Add(offset)
+			time.Sleep(time.Until(due))
+			select {
+			case queue <- due:
+			case <-l.ctx.Done():
+				return
+			}
+		}
+	}()
+	return func() (time.Time, bool) {
+		due, ok := <-queue
+		return due, ok
+	}
+}
+
+// sleep returns false if the context ends first.
+func sleep(ctx context.Context, duration time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(duration):
+		return ctx.Err() == nil
+	}
+}
+
+func (l *Load) grantEventLease(ctx context.Context) {
+	resp, err := pb.NewLeaseClient(l.conns[0]).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: int64(l.config.EventTTL.Seconds())})
+	step.Mustf(cmp.Or(context.Cause(l.ctx), err), "grant of the events' lease")
+	l.eventLease.Store(resp.ID)
+}
+
+// compactRegularly compacts to the revision of one interval ago, as kube-apiserver does, and returns how often it did.
+// It takes that revision from the slowest watcher, because a compaction may cancel a watcher that lags.
+func (l *Load) compactRegularly(ctx, running context.Context) (compactions int) {
+	for {
+		revision := l.watchers[0].revision.Load()
+		for _, w := range l.watchers {
+			revision = min(revision, w.revision.Load())
+		}
+		if !sleep(running, l.config.CompactInterval) {
+			return compactions
+		}
+		if revision > l.compactedRevision {
+			_, err := pb.NewKVClient(l.conns[0]).Compact(ctx, &pb.CompactionRequest{Revision: revision})
+			step.Mustf(err, "compaction to revision %d", revision)
+			l.compactedRevision = revision
+			compactions++
+		}
+	}
+}
+
+func (l *Load) waitForWatchers() {
+	for _, w := range l.watchers {
+		step.Must(harness.Poll(drainTimeout, func() error {
+			step.Must(context.Cause(l.ctx))
+			return w.caughtUp()
+		}))
+	}
+}
+
+// ResizePods creates or deletes pods at an even rate over the duration, until there are count of them or the context
+// ends. It is for a background task of Run.
+func (l *Load) ResizePods(running context.Context, count int, duration time.Duration) {
+	const batch = 32
+	var callers [batch]*caller
+	for i := range callers {
+		callers[i] = l.newCaller()
+	}
+	begin, initial := time.Now(), int(l.livePods.Load())
+	for live := initial; live != count; {
+		next := min(max(count, live-batch), live+batch)
+		if !sleep(running, time.Until(begin.Add(time.Duration(float64(duration)*float64(live-initial)/float64(count-initial))))) {
+			return
+		}
+		first, end, change := live, next, (*caller).createPod
+		if next < live {
+			first, end, change = next, live, (*caller).deletePod
+		}
+		// Other calls choose only among the pods that this batch leaves alone.
+		l.livePods.Store(int64(first))
+		ctx, cancel := context.WithTimeout(l.ctx, drainTimeout)
+		harness.Parallel(batch, end-first, func(i int) { step.Must(change(callers[i], ctx, l.conns[i%apiServers], first+i)) })
+		cancel()
+		live = next
+		l.livePods.Store(int64(live))
+	}
+}

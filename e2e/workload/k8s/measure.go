@@ -1,0 +1,67 @@
+package k8s
+
+import (
+	"context"
+	"runtime/debug"
+	"time"
+
+	"rusd/e2e/harness"
+	"rusd/e2e/step"
+)
+
+const (
+	warmUp = 2 * time.Second
+	// The generator's heap is small, so the default of 100 would have it collect many times a second.
+	gcPercent = 400
+)
+
+// A Result is a run's cost, summed over the members.
+type Result struct {
+	Stats
+	CPUSeconds, WrittenBytes, ContextSwitches float64
+	PeakRSSBytes                              int64
+	// GeneratorCPUSeconds is the CPU time of this process.
+	GeneratorCPUSeconds float64
+}
+
+// PerCall divides a total by the number of calls.
+func (r Result) PerCall(total float64) float64 { return total / float64(r.Calls) }
+
+// CallsPerSecond is the rate that the cluster achieved.
+func (r Result) CallsPerSecond() float64 { return float64(r.Calls) / r.Elapsed.Seconds() }
+
+// Measure loads an empty cluster, warms it up, calls onStart, and measures a run with three compactions.
+func Measure(members []*harness.Node, config Config, duration time.Duration, onStart func()) (r Result) {
+	defer debug.SetGCPercent(debug.SetGCPercent(gcPercent))
+	// The last compaction has almost a quarter of the run to finish, and no fourth one starts as the run ends.
+	config.CompactInterval = duration * 26 / 100
+	load := Start(members, config)
+	defer load.Close()
+	harness.WaitForIdleDisk(members)
+	load.Run(min(warmUp, duration/4))
+	onStart()
+
+	for _, m := range members {
+		step.Must(m.ForgetPeak())
+		r.CPUSeconds -= m.CPU()
+		r.WrittenBytes -= m.NetWritten()
+	}
+	switches := harness.NewSwitchCounter(members)
+	r.GeneratorCPUSeconds -= harness.OwnCPU()
+	r.Stats = load.Run(duration, func(running context.Context) {
+		for sleep(running, time.Second) {
+			switches.Poll()
+		}
+	})
+	r.GeneratorCPUSeconds += harness.OwnCPU()
+	r.ContextSwitches = float64(switches.Poll())
+	for _, m := range members {
+		r.CPUSeconds += m.CPU()
+		r.WrittenBytes += m.NetWritten()
+		r.PeakRSSBytes += m.PeakRSS()
+	}
+	if r.Compactions < 2 {
+		step.Failf("the run had %d compactions, want at least 2: it is too short, or the watchers stalled", r.Compactions)
+	}
+	return r
+}
