@@ -12,6 +12,7 @@ import (
 
 	"rusd/e2e/harness"
 	"rusd/e2e/step"
+	"rusd/e2e/workload/k8s"
 )
 
 const (
@@ -29,8 +30,13 @@ type cluster struct {
 
 var usualFlags = []string{"--log-level", "error", "--quota-backend-bytes", "17179869184"}
 
-func start(s server, tools string, members int, flags []string) *cluster {
-	nodes := harness.Cluster(harness.Opts{Bins: harness.Copies(members, s.path), Extra: slices.Concat(usualFlags, flags)})
+func start(s server, tools string, r row) *cluster {
+	members, flags := max(r.members, 1), slices.Concat(usualFlags, r.flags)
+	opts := harness.Opts{Bins: harness.Copies(members, s.path), Extra: flags}
+	if r.kubernetes != nil {
+		opts = k8s.ClusterOptions(s.path, members, flags...)
+	}
+	nodes := harness.Cluster(opts)
 	for _, n := range nodes {
 		n.Env = s.env
 	}

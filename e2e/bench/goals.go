@@ -11,7 +11,7 @@ type goal struct {
 	line   string // how the name of a further line of the row ends, or nothing for its own
 	column string // as the table's head has it
 	bound  float64
-	of     string // what the bound is a multiple of: another line of rusd's, or one of the following
+	of     string // what the bound is a multiple of: rusd's figure in another line of the row or in another row, or one of the following
 }
 
 const (
@@ -36,7 +36,12 @@ func missed(rows []row, samples []sample, reference string) (all []string) {
 			case ofEtcd:
 				got, unit = got/c.figure(samples, line, reference), " of "+reference+"'s"
 			default:
-				got, unit = got/c.figure(samples, lineOf(samples, r, g.of), rusdName), fmt.Sprintf(" of that of %q", g.of)
+				i := slices.IndexFunc(samples, func(s sample) bool { return s.is(r.name, g.of) || s.is(g.of, "") })
+				if i < 0 {
+					all = append(all, fmt.Sprintf("%s: its goal depends on %q, which was not measured", r.name, g.of))
+					continue
+				}
+				got, unit = got/c.figure(samples, samples[i], rusdName), fmt.Sprintf(" of that of %q", g.of)
 			}
 			reached := got <= g.bound
 			if g.column == requestsPerSecond {

@@ -1,5 +1,5 @@
-// Command bench measures rusd beside another server, mostly etcd, in alternating rounds: most rows with etcd's own
-// benchmark tool.
+// Command bench measures rusd beside another server, mostly etcd, in alternating rounds: first under the Kubernetes
+// workload, then mostly with etcd's own benchmark tool.
 package main
 
 import (
@@ -25,7 +25,7 @@ const (
 
 type options struct {
 	root, binary, against, beside, out, only string
-	rounds, keys, kills                      int
+	rounds, keys, kills, nodes, seconds      int
 	quick, list, goals, full, render         bool
 }
 
@@ -60,11 +60,13 @@ func parse() (o options) {
 	flag.BoolVar(&o.goals, "goals", false, "the rows that have goals, beside etcd "+goalsEtcd+"; as root, half an hour a round")
 	flag.BoolVar(&o.list, "list", false, "print the names of all rows and stop")
 	flag.IntVar(&o.rounds, "rounds", 3, "alternating rounds")
+	flag.IntVar(&o.nodes, "nodes", defaultNodes, "Kubernetes nodes, at least 10; the second Kubernetes row has a tenth of them")
+	flag.IntVar(&o.seconds, "seconds", 60, "length of a Kubernetes row's measured phase, 0 for none of those rows")
 	flag.IntVar(&o.keys, "keys", 1_000_000, "keys in the restart row, 0 for none")
 	flag.IntVar(&o.kills, "kills", 10, "kills of the leader in a round of the failover row, 0 for none")
 	flag.BoolVar(&o.quick, "quick", false, "one round with few requests: shows that the bench works, measures nothing")
 	flag.Parse()
-	if flag.NArg() > 0 || o.rounds < 1 || o.keys < 0 || o.kills < 0 || o.root == "" {
+	if flag.NArg() > 0 || o.rounds < 1 || o.keys < 0 || o.kills < 0 || o.nodes < 10 || o.seconds < 0 || o.root == "" {
 		step.Failf("bad arguments, see scripts/bench.sh --help")
 	}
 	if o.goals {
@@ -75,6 +77,7 @@ func parse() (o options) {
 	}
 	if o.quick {
 		o.rounds, o.keys, o.kills = 1, min(o.keys, 10_000), min(o.kills, 1)
+		o.seconds = min(o.seconds, 3)
 	}
 	return o
 }
@@ -86,7 +89,7 @@ func bench(o options) {
 		return
 	}
 	only := step.Get(regexp.Compile(o.only))
-	rows := slices.DeleteFunc(rowsOf(o.keys, o.kills), func(r row) bool {
+	rows := slices.DeleteFunc(rowsOf(o), func(r row) bool {
 		wanted := !r.asked || o.only != "" || o.list || o.full && r.goals != nil
 		return !only.MatchString(r.name) || !wanted || r.total+r.preload == 0 || o.goals && r.goals == nil
 	})
@@ -106,6 +109,9 @@ func bench(o options) {
 			if o.quick {
 				r.total, r.preload = min(r.total, max(r.total/50, 100)), min(r.preload, 10_000) // the tool tells no p99 of fewer
 				r.turns = min(r.turns, 1)
+				if r.kubernetes != nil {
+					r.kubernetes.Pods = min(r.kubernetes.Pods, 1000)
+				}
 			}
 			if r.turns > 0 {
 				ofRusd, ofReference := inTurns(r, rusd, reference, tools)

@@ -30,6 +30,7 @@ type sample struct {
 	Log      float64 `json:"of_it_log,omitempty"`
 	Database float64 `json:"of_it_database_file,omitempty"`
 	Disk     float64 `json:"mib_on_disk,omitempty"`
+	Switches float64 `json:"context_switches_per_request,omitempty"`
 	// Took are milliseconds, where a run has too few of them for a quantile: those of all rounds go together.
 	Took []float64 `json:"took_ms,omitempty"`
 
@@ -60,7 +61,7 @@ func (s sample) String() string {
 		value  float64
 	}{
 		{"%.0f/s", s.Rate}, {"p50 %.2f ms", s.P50}, {"p99 %.2f ms", s.P99}, {"%.0f MiB", s.RSS}, {"%.3g CPU s/1000", s.CPU},
-		{"%.0f MiB on disk", s.Disk}, {"median %.0f ms", quantile(s.Took, 0.5)},
+		{"%.3g MiB written/1000", s.Written}, {"%.3g switches each", s.Switches}, {"%.0f MiB on disk", s.Disk}, {"median %.0f ms", quantile(s.Took, 0.5)},
 	} {
 		if of.value > 0 {
 			all = append(all, fmt.Sprintf(of.format, of.value))
@@ -76,7 +77,7 @@ func measure(r row, s server, tools string) (got sample, err error) {
 		if r.as != "" {
 			s.env = append(slices.Clone(s.env), "RUSD_ETCD_VERSION="+r.as)
 		}
-		c = start(s, tools, max(r.members, 1), r.flags)
+		c = start(s, tools, r)
 		defer func() { harness.Discard(c.nodes) }()
 		c.parts = r.asked
 		if r.preload > 0 {

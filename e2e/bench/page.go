@@ -20,6 +20,8 @@ type selection struct {
 type section struct {
 	title, text, chart string
 	figures            []selection
+	// complete keeps the figures in which rusd is no better in this section, not in the last one.
+	complete bool
 }
 
 const (
@@ -40,17 +42,43 @@ const (
 	oomKilled   = "– until the kernel ends it"
 )
 
+var (
+	largeCluster = pacedName(defaultNodes)
+	smallCluster = pacedName(defaultNodes / 10)
+)
+
 var sections = []section{
-	{"Kubernetes-style lists", "The client pages as kube-apiserver does: 500 keys at a time, at a fixed revision, with keys " +
+	{title: "Kubernetes workload", complete: true, text: "Each node renews a lease object of 500 bytes every 10 s. For every ten " +
+		"renewals there are two updates of 6 KiB pods, two new events and two reads, of which one in 50 lists a namespace of " +
+		"100 pods: 5,000 nodes make 800 calls a second. Writes are compare-and-swap transactions, and three clients watch all " +
+		"leases and pods with previous values. Clients and peers use mutual TLS, and a run has three compactions. Latency " +
+		"counts from when a call was due. Unless stated, there are three members and 30,000 pods, and costs are summed over " +
+		"the members. The client is synthetic.", figures: []selection{
+		{"5,000 nodes: CPU time per call", largeCluster, "", cpuPerThousand},
+		{"5,000 nodes: written to disk per call", largeCluster, "", writtenPerThousand},
+		{"5,000 nodes: context switches per call", largeCluster, "", contextSwitches},
+		{"5,000 nodes: write p99", largeCluster, "", p99},
+		{"5,000 nodes: memory", largeCluster, "", peakMemory},
+		{"500 nodes: CPU time per call", smallCluster, "", cpuPerThousand},
+		{"500 nodes: written to disk per call", smallCluster, "", writtenPerThousand},
+		{"500 nodes: context switches per call", smallCluster, "", contextSwitches},
+		{"500 nodes: write p99", smallCluster, "", p99},
+		{"No pauses: calls", unpacedCluster, "", requestsPerSecond},
+		{"No pauses, 1 member: calls", unpacedSingle, "", requestsPerSecond},
+		{"No pauses, 1 member: CPU time per call", unpacedSingle, "", cpuPerThousand},
+		{"No pauses, 1 member, 150,000 pods: CPU time per call", unpacedLarge, "", cpuPerThousand},
+		{"No pauses, 1 member, 150,000 pods: memory", unpacedLarge, "", peakMemory},
+	}},
+	{title: "Kubernetes-style lists", text: "The client pages as kube-apiserver does: 500 keys at a time, at a fixed revision, with keys " +
 		"and values of 100 bytes. The 3 million keys are written in random order. etcd counts all remaining keys for " +
-		"every page. This is a synthetic client, not a Kubernetes cluster.", "lists", []selection{
+		"every page. This is a synthetic client, not a Kubernetes cluster.", chart: "lists", figures: []selection{
 		{"Page out of 300,000 keys, median", smallPages, "", p50},
 		{"Memory while paging 300,000 keys", smallPages, "", peakMemory},
 		{"Page out of 3 million keys, median", largePages, "", p50},
 		{"The same page again, median", largePages, readBefore, p50},
 		{"Memory while paging 3 million keys", largePages, "", peakMemory},
 	}},
-	{"Writes, reads and watches", "Puts have 256-byte values and are fsynced.", "", []selection{
+	{title: "Writes, reads and watches", text: "Puts have 256-byte values and are fsynced.", figures: []selection{
 		{"Puts, 1 client", lonePut, "", requestsPerSecond},
 		{"Put p99, 1 client", lonePut, "", p99},
 		{"CPU time per put, 1 client", lonePut, "", cpuPerThousand},
@@ -66,7 +94,7 @@ var sections = []section{
 		{"Put p99 at 500/s, 3 members", stalled, beforeIt, p99},
 		{"Put p99 at 500/s, 1 member, empty store", slowWatch, beforeIt, p99},
 	}},
-	{"Overload and failures", "Put latency is that of a separate client at 500 puts/s.", "overload", []selection{
+	{title: "Overload and failures", text: "Put latency is that of a separate client at 500 puts/s.", chart: "overload", figures: []selection{
 		{"Put p99 while 200 clients list 2 MB", listBurst, "puts at 500/s " + besideIt, p99},
 		{"Put p99 while 8 clients list 100 MB", hugeLists, besideCallers, p99},
 		{"Memory while 8 clients list 100 MB", hugeLists, "", peakMemory},
@@ -75,7 +103,7 @@ var sections = []section{
 		{"Failover when the leader's disk stalls", stalled, "", p50},
 		{"Put p99 while a follower's disk stalls", stalled, besideFollower, p99},
 	}},
-	{"Large stores", "The store has a million keys with 1 KiB values, unless stated. [Scale](scale.md) has larger ones.", "", []selection{
+	{title: "Large stores", text: "The store has a million keys with 1 KiB values, unless stated. [Scale](scale.md) has larger ones.", figures: []selection{
 		{"Restart after SIGKILL", largeStart, "", p50},
 		{"Memory after that restart", largeStart, "", peakMemory},
 		{"Data directory", largeStart, "", onDisk},
@@ -95,6 +123,8 @@ var sections = []section{
 
 // headlines are the figures of the README's chart.
 var headlines = []selection{
+	{"CPU time per call, 5,000 Kubernetes nodes", largeCluster, "", cpuPerThousand},
+	{"Write p99, 5,000 Kubernetes nodes", largeCluster, "", p99},
 	{"CPU time per put, 1 client", lonePut, "", cpuPerThousand},
 	{"CPU time per put, 1,000 clients", manyPuts, "", cpuPerThousand},
 	{"Page out of 300,000 keys, median", smallPages, "", p50},
@@ -132,6 +162,10 @@ func (c comparison) texts() (rusd, reference string) {
 		unit = "/s"
 	case c.column == peakMemory || c.column == onDisk:
 		unit = " MiB"
+	case c.column == writtenPerThousand:
+		unit, divisor = " KiB", 1000.0/1024 // Per request.
+	case c.column == contextSwitches:
+		unit = ""
 	case min(c.rusd, c.reference) >= 1000:
 		unit, divisor = " s", 1000
 	}
@@ -195,24 +229,24 @@ func render(r results) map[string]string {
 	page.WriteString(r.introduction())
 	var noBetter []comparison
 	for _, s := range sections {
-		var better []comparison
+		var shown []comparison
 		for _, c := range r.selected(s.figures) {
-			if c.better() {
-				better = append(better, c)
+			if c.better() || s.complete {
+				shown = append(shown, c)
 			} else {
 				noBetter = append(noBetter, c)
 			}
 		}
-		if len(better) == 0 {
+		if len(shown) == 0 {
 			continue
 		}
 		fmt.Fprintf(&page, "\n## %s\n\n%s\n\n", s.title, s.text)
 		if s.chart == "" {
-			page.WriteString(r.table(better))
+			page.WriteString(r.table(shown))
 			continue
 		}
 		path := assetsDir + "/" + s.chart + ".svg"
-		files[path] = chart(r.Reference, better)
+		files[path] = chart(r.Reference, shown)
 		fmt.Fprintf(&page, "![%s: rusd and %s](%s)\n", s.title, r.Reference, path)
 		if s.chart == "overload" {
 			page.WriteString(r.confinement())

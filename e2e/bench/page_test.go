@@ -21,7 +21,7 @@ func TestPageMatchesItsDataFile(t *testing.T) {
 }
 
 func TestPageSelectsExistingRowsAndChartsOnlyCosts(t *testing.T) {
-	rows := rowsOf(1_000_000, 1)
+	rows := rowsOf(options{keys: 1_000_000, nodes: defaultNodes})
 	for _, s := range append([]section{{chart: "summary", figures: headlines}}, sections...) {
 		for _, f := range s.figures {
 			if !slices.ContainsFunc(rows, func(r row) bool { return r.name == f.row }) {
@@ -46,6 +46,21 @@ func TestPageMovesLossesAndTiesToTheirOwnSection(t *testing.T) {
 	for _, want := range []string{"2 of the 3 figures", "| 1,020/s | 1,000/s |", "| 3 ms | 2 ms |"} {
 		if !strings.Contains(losses, want) {
 			t.Errorf("%q is not in:\n%s", want, losses)
+		}
+	}
+}
+
+func TestPageStartsWithAllKubernetesFigures(t *testing.T) {
+	page := render(results{Reference: "etcd", Samples: []sample{
+		{Row: lonePut, Server: rusdName, Rate: 2000},
+		{Row: lonePut, Server: "etcd", Rate: 1000},
+		{Row: largeCluster, Server: rusdName, Written: 40 * 1000.0 / 1024, Switches: 3},
+		{Row: largeCluster, Server: "etcd", Written: 20 * 1000.0 / 1024, Switches: 9},
+	}})[pageFile]
+	first := strings.Split(page, "\n## ")[1]
+	for _, want := range []string{"Kubernetes workload\n", "| 40 KiB | 20 KiB |", "| 3 | 9 |"} {
+		if !strings.Contains(first, want) {
+			t.Errorf("%q is not in:\n%s", want, first)
 		}
 	}
 }

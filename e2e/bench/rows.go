@@ -1,6 +1,10 @@
 package main
 
-import "fmt"
+import (
+	"fmt"
+
+	"rusd/e2e/workload/k8s"
+)
 
 // A row is one line of the table: how the tool is called and on how many members, or what measures in its place.
 type row struct {
@@ -22,6 +26,8 @@ type row struct {
 	flags    []string // of both servers
 	as       string   // the version that rusd is, if it matters
 
+	kubernetes *k8s.Config // the workload of a Kubernetes case, whose cluster has mutual TLS
+
 	asked bool // takes long: only when --run is there and matches
 	alone bool // too much for etcd
 	goals []goal
@@ -36,8 +42,8 @@ func writers(rate int) []string {
 	return append(putArgs("put"), "--clients=40", "--conns=40", fmt.Sprintf("--rate=%d", rate), "--total=100000000")
 }
 
-// rowsOf are all of them. Two have numbers that can be chosen.
-func rowsOf(keys, kills int) []row {
+// rowsOf returns all cases, with the sizes that the options give.
+func rowsOf(o options) []row {
 	one := func(consistency string, more ...string) []string {
 		return append([]string{"range", keyName(7), "--consistency=" + consistency}, more...)
 	}
@@ -45,7 +51,7 @@ func rowsOf(keys, kills int) []row {
 	noLarger := goal{"", onDisk, 1, ofEtcd}
 	// A hundred keys are loaded with each entry. So the log is let go of as if they had come one by one.
 	shortLog := []string{"--snapshot-count", "1000"}
-	return []row{
+	return append(kubernetesRows(o.nodes, o.seconds), []row{
 		{name: "put, 1 client", clients: 1, total: 500, turns: 30, args: putArgs("put"),
 			goals: []goal{{"", requestsPerSecond, 1.6, ofEtcd}, {"", cpuPerThousand, 0.3, ofEtcd}}},
 		{name: "put, 1 client, values of 3,000 bytes", clients: 1, total: 500, turns: 10, args: append(putArgs("put"), "--val-size=3000")},
@@ -83,8 +89,8 @@ func rowsOf(keys, kills int) []row {
 		{name: "lease keepalive, 1,000 clients", clients: 1_000, total: 100_000, args: []string{"lease-keepalive"}},
 		{name: "lease keepalive, 3 members, 1,000 clients", members: 3, clients: 1_000, total: 50_000, args: []string{"lease-keepalive"}},
 		{name: "login, 16 clients, bcrypt's cost 10", clients: 16, total: 400, own: logins},
-		{name: "SIGKILL of one of 3 leaders to the next put", members: 3, total: kills, own: failover},
-		{name: fmt.Sprintf("SIGKILL to first read, %d keys", keys), total: keys, own: restart},
+		{name: "SIGKILL of one of 3 leaders to the next put", members: 3, total: o.kills, own: failover},
+		{name: fmt.Sprintf("SIGKILL to first read, %d keys", o.keys), total: o.keys, own: restart},
 
 		// Beside other work.
 		{name: "other work: compaction of a million versions", total: 1_000_000, own: compaction, asked: true,
@@ -131,5 +137,5 @@ func rowsOf(keys, kills int) []row {
 		{name: "large store: start on the directory of an etcd, values of 256 bytes", total: 1_000_000, own: takeover, asked: true},
 		{name: "as large as the disk allows, up to 100 GB, values of 3,900 bytes", total: 25_000_000, flags: []string{"--quota-backend-bytes", "200000000000"},
 			own: fillDisk, asked: true, alone: true},
-	}
+	}...)
 }

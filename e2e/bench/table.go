@@ -27,14 +27,16 @@ type column struct {
 	quantile     float64 // of what was Took
 }
 
-// The heads of the columns that have goals.
+// The heads of the columns.
 const (
-	requestsPerSecond = "Requests/s"
-	p50               = "p50 ms"
-	p99               = "p99 ms"
-	cpuPerThousand    = "CPU s per 1,000"
-	peakMemory        = "Peak RSS MiB"
-	onDisk            = "MiB on disk"
+	requestsPerSecond  = "Requests/s"
+	p50                = "p50 ms"
+	p99                = "p99 ms"
+	cpuPerThousand     = "CPU s per 1,000"
+	peakMemory         = "Peak RSS MiB"
+	writtenPerThousand = "MiB written per 1,000"
+	contextSwitches    = "Context switches each"
+	onDisk             = "MiB on disk"
 )
 
 var columns = []column{
@@ -43,7 +45,8 @@ var columns = []column{
 	{p99, "%.2f", func(s sample) float64 { return s.P99 }, 0.99},
 	{cpuPerThousand, "%.3g", func(s sample) float64 { return s.CPU }, 0},
 	{peakMemory, "%.0f", func(s sample) float64 { return s.RSS }, 0},
-	{"MiB written per 1,000", "%.2f", func(s sample) float64 { return s.Written }, 0},
+	{writtenPerThousand, "%.2f", func(s sample) float64 { return s.Written }, 0},
+	{contextSwitches, "%.2f", func(s sample) float64 { return s.Switches }, 0},
 	{onDisk, "%.0f", func(s sample) float64 { return s.Disk }, 0},
 }
 
@@ -84,7 +87,7 @@ func table(o options, reference string, samples []sample) string {
 	var t strings.Builder
 	fmt.Fprintf(&t, "# rusd beside %s\n\n", reference)
 	fmt.Fprintf(&t, "Written by `make bench`: medians of %d alternating rounds on %d cores, %s. Each cell is rusd / %s = **ratio**. ", o.rounds, runtime.NumCPU(), time.Now().UTC().Format("2006-01-02"), reference)
-	t.WriteString("Above 1 is better for requests/s, below 1 for the others; a watch's requests are the events that its clients get, and what a range beside writers costs is spread over the requests of both. etcd's own `benchmark` tool (what it cannot do, the bench itself) runs on the same machine and shares its cores; fresh data directories for each row; values of 256 bytes; CPU, memory and writes are the sums over the members. ")
+	t.WriteString("Above 1 is better for requests/s, below 1 for the others; a watch's requests are the events that its clients get, and what a range beside writers costs is spread over the requests of both. etcd's own `benchmark` tool (what it cannot do, the bench itself) runs on the same machine and shares its cores; fresh data directories for each row; values of 256 bytes, except in the Kubernetes rows, whose latencies are those of writes; CPU, memory and writes are the sums over the members. ")
 	t.WriteString("The raw samples go to `e2e/out/bench.json`.\n\n")
 	if o.quick {
 		t.WriteString("**A `--quick` run: these numbers mean nothing.**\n\n")

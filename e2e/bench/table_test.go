@@ -34,3 +34,16 @@ func TestGoalsThatAreNoPartOfEtcds(t *testing.T) {
 		}
 	}
 }
+
+func TestGoalRelativeToAnotherRow(t *testing.T) {
+	rows := []row{{name: "large", goals: []goal{{"", cpuPerThousand, 1.1, "small"}}}}
+	large := sample{Row: "large", Server: rusdName, CPU: 3}
+	for cpu, want := range map[float64]int{3: 0, 2: 1} {
+		if got := missed(rows, []sample{{Row: "small", Server: rusdName, CPU: cpu}, large}, "etcd"); len(got) != want {
+			t.Errorf("with %v in the other row: %q", cpu, got)
+		}
+	}
+	if got := missed(rows, []sample{large}, "etcd"); len(got) != 1 || !strings.Contains(got[0], "not measured") {
+		t.Errorf("without the other row: %q", got)
+	}
+}

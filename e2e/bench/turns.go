@@ -11,7 +11,7 @@ const bareLine = "– a bare server, which only syncs and answers"
 // host doubles and halves within seconds. So both servers stay up and take short turns, and the bare server with them.
 // Its line is also beside the reference.
 func inTurns(r row, rusd, reference server, tools string) (ofRusd, ofReference sample) {
-	clusters := []*cluster{start(rusd, tools, 1, r.flags), start(reference, tools, 1, r.flags), startBare(tools)}
+	clusters := []*cluster{start(rusd, tools, r), start(reference, tools, r), startBare(tools)}
 	taken := make([][]sample, len(clusters))
 	for _, c := range clusters {
 		defer harness.Discard(c.nodes)
