@@ -25,21 +25,23 @@ type section struct {
 }
 
 const (
-	smallPages  = "page of 500 keys, out of 300,000"
-	largePages  = "page of 500 keys, out of 3,000,000"
-	lonePut     = "put, 1 client"
-	manyPuts    = "put, 1,000 clients"
-	clusterPuts = "put, 3 members, 1,000 clients"
-	hugeLists   = "8 callers on one core who each list 100 MB"
-	listBurst   = "overload: 200 callers on one core who list 2 MB without end"
-	slowWatch   = "overload: 10 watchers read nothing of 200 MB, then one reads all"
-	stalled     = "overload: the leader's disk stalls, to a put under the next"
-	largeStart  = "large store: SIGKILL to first read"
-	defrag      = "large store: defragment, with half of the keys gone"
-	compacting  = "other work: compaction of a million versions"
-	joinRow     = "large store: a new member gets it"
-	confinedRow = "overload: in 512 MB, 50 callers page through 1 GB and 4 ask for 100 MB"
-	oomKilled   = "– until the kernel ends it"
+	smallPages      = "page of 500 keys, out of 300,000"
+	largePages      = "page of 500 keys, out of 3,000,000"
+	lonePut         = "put, 1 client"
+	manyPuts        = "put, 1,000 clients"
+	clusterPuts     = "put, 3 members, 1,000 clients"
+	hugeLists       = "8 callers on one core who each list 100 MB"
+	listBurst       = "overload: 200 callers on one core who list 2 MB without end"
+	slowWatch       = "overload: 10 watchers read nothing of 200 MB, then one reads all"
+	stalled         = "overload: the leader's disk stalls, to a put under the next"
+	largeStart      = "large store: SIGKILL to first read"
+	restartsRow     = "large store: restarts, 3,000,000 keys of 256 bytes"
+	watchThroughput = "watch, events to 10 streams of 100 watchers"
+	defrag          = "large store: defragment, with half of the keys gone"
+	compacting      = "other work: compaction of a million versions"
+	joinRow         = "large store: a new member gets it"
+	confinedRow     = "overload: in 512 MB, 50 callers page through 1 GB and 4 ask for 100 MB"
+	oomKilled       = "– until the kernel ends it"
 )
 
 var (
@@ -88,6 +90,7 @@ var sections = []section{
 		{"Linearizable reads, 1,000 clients", "range, linearizable, 1,000 clients", "", requestsPerSecond},
 		{"Lease keep-alives, 1,000 clients", "lease keepalive, 1,000 clients", "", requestsPerSecond},
 		{"Watch events to 10 clients", "watch latency, 10 clients, puts without a pause", "", requestsPerSecond},
+		{"Watch events to 10 streams of 100 watchers", watchThroughput, "", requestsPerSecond},
 		{"One event to 10,000 watchers, median", "overload: an event to the last of 10,000 watchers on 100 streams", "", p50},
 		{"Memory with 1 million watchers", "overload: 1,000,000 watchers on 1,000 streams", "", peakMemory},
 		{"Put median at 500/s, 3 members", stalled, beforeIt, p50},
@@ -108,6 +111,10 @@ var sections = []section{
 		{"Memory after that restart", largeStart, "", peakMemory},
 		{"Data directory", largeStart, "", onDisk},
 		{"Restart, 1 million keys of 100 bytes", "SIGKILL to first read, 1000000 keys", "", p50},
+		{"Restart, 3 million keys, killed after writes", restartsRow, "", p50},
+		{"Restart, 3 million keys, killed after ten quiet seconds", restartsRow, afterQuiet, p50},
+		{"Restart, 3 million keys, killed after a compaction", restartsRow, afterCompaction, p50},
+		{"Restart, 3 million keys, after a clean stop", restartsRow, afterCleanStop, p50},
 		{"Restart, 10 million keys of 100 bytes", largeStart + ", 10,000,000 keys of 100 bytes", "", p50},
 		{"Saving a snapshot", "large store: snapshot", "", p50},
 		{"Streaming a snapshot without saving it", "large store: snapshot", "keeps nothing", p50},
