@@ -69,9 +69,11 @@ var commands = []harness.Command{
 	kill.Command,
 	kubernetes.Command,
 	leases.Command,
+	leases.WritesCommand,
 	locks.Command,
 	memory.Command,
 	mixed.Command,
+	k8sload.NoMaintenanceCommand,
 	offline.Command,
 	ports.Command,
 	powercut.Command,
@@ -97,7 +99,7 @@ func named(name string) *harness.Command {
 func list(to io.Writer) {
 	fmt.Fprintln(to, "usage: scripts/judge.sh NAME [flags]   (NAME -h lists a judge's flags)")
 	for _, c := range commands {
-		fmt.Fprintf(to, "  %-10s %s\n", c.Name, c.Help)
+		fmt.Fprintf(to, "  %-14s %s\n", c.Name, c.Help)
 	}
 }
 

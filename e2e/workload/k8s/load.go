@@ -164,7 +164,7 @@ type Stats struct {
 }
 
 // Run sends calls for the duration, then waits until every watcher has received every write. The background tasks
-// run at the same time, and must return when their context ends.
+// run at the same time, and Run waits for them; their context ends after the duration.
 func (l *Load) Run(duration time.Duration, background ...func(context.Context)) (stats Stats) {
 	// Calls have a deadline, as kube-apiserver's do, but share one timer.
 	ctx, cancel := context.WithTimeout(l.ctx, duration+drainTimeout)
@@ -303,9 +303,9 @@ func (l *Load) waitForWatchers() {
 	}
 }
 
-// ResizePods creates or deletes pods at an even rate over the duration, until there are count of them or the context
-// ends. It is for a background task of Run.
-func (l *Load) ResizePods(running context.Context, count int, duration time.Duration) {
+// ResizePods creates or deletes pods at an even rate over the duration, or as fast as it can if that takes longer,
+// until there are count of them. It is for a background task of Run.
+func (l *Load) ResizePods(count int, duration time.Duration) {
 	const batch = 32
 	var callers [batch]*caller
 	for i := range callers {
@@ -314,7 +314,7 @@ func (l *Load) ResizePods(running context.Context, count int, duration time.Dura
 	begin, initial := time.Now(), int(l.livePods.Load())
 	for live := initial; live != count; {
 		next := min(max(count, live-batch), live+batch)
-		if !sleep(running, time.Until(begin.Add(time.Duration(float64(duration)*float64(live-initial)/float64(count-initial))))) {
+		if !sleep(l.ctx, time.Until(begin.Add(time.Duration(float64(duration)*float64(live-initial)/float64(count-initial))))) {
 			return
 		}
 		first, end, change := live, next, (*caller).createPod
