@@ -22,7 +22,7 @@ export RUST_TEST_THREADS
 
 .DEFAULT_GOAL := help
 .PHONY: help build release packages installs operations check test unit it sim e2e diff deploy-test \
-	kill mixed chaos swap-test random-ops power-cut e2e-run e2e-short clients patroni kubernetes \
+	kill mixed chaos swap-test random-ops power-cut e2e-run e2e-short clients patroni kubernetes kubernetes-storage \
 	bench fuzz cluster run fmt lint fix verify clean ci field door judge judges
 
 help: ## List the targets
@@ -101,6 +101,9 @@ patroni: ## PostgreSQL under Patroni on rusd, with kills: ARGS="--api etcd", as 
 
 kubernetes: ## API servers of Kubernetes on rusd, with kills: ARGS="--only 1.37"; builds them first, which takes long
 	scripts/judge.sh kubernetes $(ARGS)
+
+kubernetes-storage: ## Kubernetes' own storage tests on rusd: ARGS="--only Watch"; builds them first
+	scripts/judge.sh kubernetes-storage $(ARGS)
 
 bench: ## etcd's benchmark against rusd and etcd in turn: ARGS="--quick", "--against 3.7" or "--beside PROGRAM"
 	scripts/bench.sh $(ARGS)

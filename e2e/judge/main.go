@@ -68,6 +68,7 @@ var commands = []harness.Command{
 	k8sload.Command,
 	kill.Command,
 	kubernetes.Command,
+	kubernetes.StorageCommand,
 	leases.Command,
 	leases.WritesCommand,
 	locks.Command,
@@ -99,7 +100,7 @@ func named(name string) *harness.Command {
 func list(to io.Writer) {
 	fmt.Fprintln(to, "usage: scripts/judge.sh NAME [flags]   (NAME -h lists a judge's flags)")
 	for _, c := range commands {
-		fmt.Fprintf(to, "  %-14s %s\n", c.Name, c.Help)
+		fmt.Fprintf(to, "  %-18s %s\n", c.Name, c.Help)
 	}
 }
 
