@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"rusd/e2e/harness"
@@ -31,6 +30,7 @@ type sample struct {
 	Log      float64 `json:"of_it_log,omitempty"`
 	Database float64 `json:"of_it_database_file,omitempty"`
 	Disk     float64 `json:"mib_on_disk,omitempty"`
+	Switches float64 `json:"context_switches_per_request,omitempty"`
 	// Took are milliseconds, where a run has too few of them for a quantile: those of all rounds go together.
 	Took []float64 `json:"took_ms,omitempty"`
 
@@ -61,7 +61,7 @@ func (s sample) String() string {
 		value  float64
 	}{
 		{"%.0f/s", s.Rate}, {"p50 %.2f ms", s.P50}, {"p99 %.2f ms", s.P99}, {"%.0f MiB", s.RSS}, {"%.3g CPU s/1000", s.CPU},
-		{"%.0f MiB on disk", s.Disk}, {"median %.0f ms", quantile(s.Took, 0.5)},
+		{"%.3g MiB written/1000", s.Written}, {"%.3g switches each", s.Switches}, {"%.0f MiB on disk", s.Disk}, {"median %.0f ms", quantile(s.Took, 0.5)},
 	} {
 		if of.value > 0 {
 			all = append(all, fmt.Sprintf(of.format, of.value))
@@ -77,7 +77,7 @@ func measure(r row, s server, tools string) (got sample, err error) {
 		if r.as != "" {
 			s.env = append(slices.Clone(s.env), "RUSD_ETCD_VERSION="+r.as)
 		}
-		c = start(s, tools, max(r.members, 1), r.flags)
+		c = start(s, tools, r)
 		defer func() { harness.Discard(c.nodes) }()
 		c.parts = r.asked
 		if r.preload > 0 {
@@ -93,7 +93,7 @@ func measure(r row, s server, tools string) (got sample, err error) {
 				key = func(i int) string { return r.key(order[i]) }
 			}
 			c.load(r.preload, key, r.size)
-			c.settle()
+			harness.WaitForIdleDisk(c.nodes)
 		}
 		if r.own != nil {
 			got = r.own(c, r)
@@ -173,11 +173,4 @@ func parseTool(out string) (s sample, ok bool) {
 	number := func(text string) float64 { n, _ := strconv.ParseFloat(text, 64); return n }
 	pcts = pcts[len(pcts)-2:]
 	return sample{Rate: number(rates[len(rates)-1][1]), P50: number(pcts[0][2]) * 1000, P99: number(pcts[1][2]) * 1000}, true
-}
-
-// ownCPU is the seconds that this process has taken.
-func ownCPU() float64 {
-	var used syscall.Rusage
-	step.Must(syscall.Getrusage(syscall.RUSAGE_SELF, &used))
-	return time.Duration(used.Utime.Nano() + used.Stime.Nano()).Seconds()
 }
