@@ -38,8 +38,8 @@ async fn starts_from_the_index(member: &mut Member, keys: i64) {
     let before: Vec<_> = files.iter().map(stamp).collect();
     member.run("").await;
     assert_eq!(count(member).await, keys);
-    assert_eq!(member.metric("rusd_start_used_saved_index").await.as_deref(), Some("1"));
     assert_eq!(files.iter().map(stamp).collect::<Vec<_>>(), before);
+    assert_eq!(member.metric("rusd_start_used_saved_index").await.as_deref(), Some("1"));
 }
 
 #[tokio::test]
