@@ -21,5 +21,6 @@ pub mod skip_list_iter;
 pub mod status;
 pub mod streamed_file;
 pub mod threads;
+pub mod units;
 pub mod url;
 pub mod varint;

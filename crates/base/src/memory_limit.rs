@@ -1,7 +1,7 @@
 //! The memory that a member may have besides its keys: for caches, and for what clients ask.
 
 use crate::limits::{MEMTABLES_BYTES_MAX, READ_ROWS_BYTES_MAX};
-use crate::{cgroup, govalue};
+use crate::{cgroup, units};
 
 /// The smallest limit: with less there is none left for clients.
 pub const LIMIT_MIN: u64 = 128 * 1024 * 1024;
@@ -24,7 +24,7 @@ pub struct Parts {
 impl Parts {
     /// Of a limit in bytes; 0 is the usual one.
     pub fn of(limit: u64) -> Parts {
-        let limit = if limit == 0 { usual_limit() } else { limit.max(LIMIT_MIN) };
+        let limit = effective(limit);
         let eighth = usize::try_from(limit / 8).unwrap_or(usize::MAX);
         let rows = eighth.min(READ_ROWS_BYTES_MAX);
         let memtables = eighth.min(MEMTABLES_BYTES_MAX);
@@ -33,31 +33,22 @@ impl Parts {
     }
 }
 
-/// Parses `--memory-limit` to bytes: a number, with or without a unit, or a percentage of what the
-/// control group or the machine has. Units are those of Kubernetes in any case, with an optional
-/// `B`: `K`, `M`, `G` and `T` are powers of 1000, and `Ki`, `Mi`, `Gi` and `Ti` of 1024.
+/// The bytes that a configured limit comes to; 0 stands for the default.
+pub fn effective(limit: u64) -> u64 {
+    if limit == 0 { usual_limit() } else { limit.max(LIMIT_MIN) }
+}
+
+/// Parses `--memory-limit` to bytes: a [size](units::size), or a percentage of what the control
+/// group or the machine has.
 pub fn parse_limit(text: &str) -> Result<u64, &'static str> {
     const WANTED: &str = "want bytes, a size such as 512Mi or 1.5GB, or a percentage such as 50%";
-    if let Ok(bytes) = govalue::unsigned(text) {
-        return Ok(bytes);
-    }
-    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let number: f64 = text[..digits].parse().map_err(|_| WANTED)?;
-    let unit = text[digits..].trim_start().to_ascii_lowercase();
-    if unit == "%" {
-        if number <= 0.0 || number > 100.0 {
-            return Err("a percentage must be above 0 and at most 100");
+    match units::percentage(text) {
+        Some(percent) if percent > 0.0 && percent <= 100.0 => {
+            Ok(part_of_available(percent / 100.0))
         }
-        return Ok(part_of_available(number / 100.0));
+        Some(_) => Err("a percentage must be above 0 and at most 100"),
+        None => units::size(text).ok_or(WANTED),
     }
-    let unit = unit.strip_suffix('b').unwrap_or(&unit);
-    let (letter, base) = match unit.strip_suffix('i') {
-        Some(letter) if !letter.is_empty() => (letter, 1024_f64),
-        _ => (unit, 1000_f64),
-    };
-    let power = ["", "k", "m", "g", "t"].iter().position(|known| *known == letter).ok_or(WANTED)?;
-    let bytes = (number * base.powi(power as i32)).ceil();
-    if bytes < u64::MAX as f64 { Ok(bytes as u64) } else { Err("value out of range") }
 }
 
 /// Half of what the control group or the machine has: keys, connections, the log and the kernel's
