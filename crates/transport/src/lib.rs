@@ -12,6 +12,7 @@ pub mod dns;
 pub mod http1;
 pub mod listen;
 pub mod progress;
+pub mod proxy;
 pub mod reset;
 mod resolv_conf;
 pub mod response;

@@ -2,13 +2,12 @@
 //! a port, a proxy may stand before it, and it may send on to another.
 
 use super::client::Client;
+use super::proxy::Proxy;
 use super::tls::{self, TlsInfo};
-use base64::Engine as _;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HOST, LOCATION, PROXY_AUTHORIZATION};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::rt::TokioIo;
 use rusd_base::url::Url;
 use std::io;
 use std::sync::Arc;
@@ -44,12 +43,6 @@ pub struct Web {
     proxy: Option<Proxy>,
 }
 
-struct Proxy {
-    url: Url,
-    /// The credentials that its URL has.
-    authorization: Option<HeaderValue>,
-}
-
 fn invalid(text: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, text)
 }
@@ -65,26 +58,6 @@ pub fn address(uri: &Uri) -> io::Result<Url> {
     let host = uri.host().unwrap_or_default();
     let host = format!("{host}:{}", uri.port_u16().unwrap_or(port));
     Ok(Url { scheme: scheme.to_owned(), host, path: String::new() })
-}
-
-impl Proxy {
-    /// By its URL; without a scheme it is an `http` one.
-    fn parse(text: &str) -> io::Result<Proxy> {
-        let full = if text.starts_with("http") && text.contains("://") {
-            text.to_owned()
-        } else {
-            format!("http://{text}")
-        };
-        let bad = |why: String| invalid(format!("invalid proxy address {text:?}: {why}"));
-        let uri: Uri = full.parse().map_err(|why: http::uri::InvalidUri| bad(why.to_string()))?;
-        let url = address(&uri).map_err(|why| bad(why.to_string()))?;
-        let user = uri.authority().and_then(|authority| authority.as_str().rsplit_once('@'));
-        let authorization = user.map(|(user, _)| {
-            let user = base64::engine::general_purpose::STANDARD.encode(user);
-            HeaderValue::try_from(format!("Basic {user}")).expect("base64 is plain text")
-        });
-        Ok(Proxy { url, authorization })
-    }
 }
 
 impl Web {
@@ -123,7 +96,7 @@ impl Web {
         let mut headers = HeaderMap::new();
         let io = match &self.proxy {
             None => self.connector.connect(&address).await?,
-            Some(proxy) if address.is_tls() => self.tunnel(proxy, &address).await?,
+            Some(proxy) if address.is_tls() => proxy.tunnel(&self.connector, &address).await?,
             Some(proxy) => {
                 target = format!("{address}{target}");
                 headers.extend(proxy.authorization.clone().map(|who| (PROXY_AUTHORIZATION, who)));
@@ -147,24 +120,6 @@ impl Web {
         let body =
             Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(io::Error::other)?;
         Ok(Answer { status: head.status, headers: head.headers, body: body.to_bytes() })
-    }
-
-    /// TLS to `address` through the proxy, which sees nothing but the name.
-    async fn tunnel(&self, proxy: &Proxy, address: &Url) -> io::Result<Box<dyn tls::Io>> {
-        let io = self.connector.connect(&proxy.url).await?;
-        let mut client = Client::over(io).await?;
-        let mut request = Request::connect(&address.host)
-            .header(HOST, &address.host)
-            .body(Full::new(Bytes::new()))
-            .map_err(io::Error::other)?;
-        let credentials = proxy.authorization.clone();
-        request.headers_mut().extend(credentials.map(|who| (PROXY_AUTHORIZATION, who)));
-        let response = client.sender.send_request(request).await.map_err(io::Error::other)?;
-        if !response.status().is_success() {
-            return Err(io::Error::other(format!("the proxy answers {}", response.status())));
-        }
-        let through = hyper::upgrade::on(response).await.map_err(io::Error::other)?;
-        self.connector.secure(TokioIo::new(through), address).await
     }
 }
 

@@ -10,6 +10,7 @@ mod reloadable;
 mod self_cert;
 mod server;
 mod signatures;
+mod system_roots;
 mod trust;
 mod verify;
 
@@ -48,14 +49,6 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 /// Largest certificate, key or CRL file read.
 const PEM_BYTES_MAX: u64 = 16 * 1024 * 1024;
-/// Where Linux distributions keep the public roots; the first that exists is used, as Go does.
-const SYSTEM_ROOTS: [&str; 5] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
 
 /// Go's names of the suites that rustls has.
 const SUITES: [(&str, CipherSuite); 11] = [
@@ -338,10 +331,7 @@ impl TlsInfo {
         if let Some(file) = &self.trusted_ca_file {
             return Roots::new(certificates(file)?);
         }
-        let mut all = SYSTEM_ROOTS.iter().filter_map(|path| certificates(Path::new(path)).ok());
-        // Among so many one that cannot be read does no harm.
-        let readable = all.next().into_iter().flatten().filter(|root| parse(root).is_ok());
-        Roots::new(readable.collect())
+        Roots::new(system_roots::locations().load())
     }
 
     /// What is shown in this role, read from the files now.
@@ -455,7 +445,7 @@ impl TlsInfo {
     }
 
     fn stamp(&self) -> reloadable::Stamp {
-        let system = SYSTEM_ROOTS.iter().map(Path::new).filter(|_| self.files().next().is_none());
+        let system = system_roots::locations().paths().filter(|_| self.files().next().is_none());
         let mut hasher = DefaultHasher::new();
         for file in self.files().chain(system) {
             let meta = std::fs::metadata(file).ok();
