@@ -38,6 +38,7 @@ fn main() {
                 let text = rusd::actors::rt::panic_text(panic.payload());
                 tracing::error!(location, panic = text, "a thread panicked");
             }));
+            rusd_obs::systemd::extend_start_timeout();
             rusd::node::run(*config)
         }
         Command::Print(text) => {

@@ -4,7 +4,7 @@ use std::io::{IsTerminal as _, Write as _, stderr};
 use std::time::{Duration, Instant};
 
 /// How often the bar is drawn; what takes less has none.
-const DRAW_INTERVAL: Duration = Duration::from_millis(200);
+pub const DRAW_INTERVAL: Duration = Duration::from_millis(200);
 const BAR_CELLS: u64 = 30;
 /// Takes the cursor back and the line away.
 const CLEAR_LINE: &str = "\r\x1b[K";

@@ -22,7 +22,9 @@ const STOP: Duration = Duration::from_secs(4);
 fn told(manager: &UnixDatagram) -> String {
     let mut word = [0; 100];
     let length = manager.recv(&mut word).expect("a word");
-    String::from_utf8_lossy(&word[..length]).trim_end().to_owned()
+    let word = String::from_utf8_lossy(&word[..length]).trim_end().to_owned();
+    // A start on a busy machine may be slow enough for that.
+    if word.starts_with("EXTEND_TIMEOUT_USEC=") { told(manager) } else { word }
 }
 
 /// Sends the signal and waits for the end by it.
