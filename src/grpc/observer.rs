@@ -4,6 +4,7 @@ use super::traces::Trace;
 use http::HeaderMap;
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::error::Error;
+use rusd_base::release;
 use rusd_pb::methods::{Kind, Method};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -135,11 +136,14 @@ impl Call {
 }
 
 impl Drop for Call {
-    /// Nobody can end it any more: the client went away. etcd takes the end of a keep-alive stream
-    /// for the loss of the leader (v3.5.17 `v3rpc/lease.go` LeaseKeepAlive).
+    /// Ends a call whose client has gone away. Before 3.7, etcd takes the end of a keep-alive
+    /// stream for the loss of the leader (v3.6.17 and v3.7.4 `v3rpc/lease.go` LeaseKeepAlive).
     fn drop(&mut self) {
-        let keep_alive = self.method.name == "LeaseKeepAlive";
-        let code = if keep_alive { Code::Unavailable } else { Code::Cancelled };
+        let is_keep_alive = self.method.name == "LeaseKeepAlive";
+        if is_keep_alive && release::minor().counts_keep_alive_hangup_as_canceled {
+            return self.handled(Code::Cancelled, || Status::cancelled("context canceled"));
+        }
+        let code = if is_keep_alive { Code::Unavailable } else { Code::Cancelled };
         self.handled(code, || Status::from(Error::NoLeader));
     }
 }

@@ -54,6 +54,8 @@ pub struct Minor {
     /// Metrics tell how long a request takes from its proposal to its answer, and a message to a
     /// watcher.
     pub times_requests: bool,
+    /// A keep-alive stream that its client hangs up counts as `Canceled`, and not as `Unavailable`.
+    pub counts_keep_alive_hangup_as_canceled: bool,
 }
 
 /// Every minor version that this server can be.
@@ -79,6 +81,7 @@ static MINORS: [Minor; 3] = [
         reads_version_from_database: false,
         times_ranges: false,
         times_requests: false,
+        counts_keep_alive_hangup_as_canceled: false,
     },
     Minor {
         number: 6,
@@ -101,6 +104,7 @@ static MINORS: [Minor; 3] = [
         reads_version_from_database: true,
         times_ranges: true,
         times_requests: false,
+        counts_keep_alive_hangup_as_canceled: false,
     },
     Minor {
         number: 7,
@@ -123,6 +127,7 @@ static MINORS: [Minor; 3] = [
         reads_version_from_database: true,
         times_ranges: true,
         times_requests: true,
+        counts_keep_alive_hangup_as_canceled: true,
     },
 ];
 
