@@ -19,13 +19,15 @@ use rusd_transport::response::failure;
 use rusd_transport::tls::Io;
 use sha1::{Digest as _, Sha1};
 use std::convert::Infallible;
+use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::error::{Error as SocketError, ProtocolError};
 use tokio_tungstenite::tungstenite::protocol::frame::Frame;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
-use tokio_tungstenite::tungstenite::protocol::{Message, Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, Role, WebSocketConfig};
 
 const VERSION: HeaderValue = HeaderValue::from_static("13");
 /// What an answer adds to the client's key, to show that it knows the protocol (RFC 6455 §1.3).
@@ -37,6 +39,8 @@ const TOKEN_COOKIE: &str = "token";
 /// Requests that wait for the method to take them; then the client has to.
 const REQUESTS_WAITING: usize = 1;
 const READ_BUFFER_BYTES: usize = 4096;
+/// Longest wait for a client to take the close frame.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn names(headers: &HeaderMap, header: &HeaderName, token: &str) -> bool {
     let values = headers.get_all(header).iter().filter_map(|value| value.to_str().ok());
@@ -108,8 +112,9 @@ fn authorization(headers: &HeaderMap) -> Option<HeaderValue> {
     HeaderValue::try_from(format!("{BEARER} {}", cookie.or_else(protocol)?)).ok()
 }
 
-/// One call, until it or its client ends. As with etcd, the connection then closes without a word
-/// of the protocol's: clients take that for a failure, and come back.
+/// Serves one call. A client's close frame is echoed, and a protocol error gets a close frame too.
+/// If the call ends first the connection closes without one, as with etcd: clients take that for a
+/// failure, and reconnect.
 async fn converse(
     gateway: &Gateway,
     path: &str,
@@ -118,17 +123,20 @@ async fn converse(
 ) {
     let (mut to_client, mut from_client) = socket.split();
     let (requests, waiting) = mpsc::channel::<Bytes>(REQUESTS_WAITING);
-    let asking = async move {
-        while let Some(Ok(message)) = from_client.next().await {
+    let receiving = async {
+        while let Some(message) = from_client.next().await {
             match message {
-                Message::Text(_) | Message::Binary(_) => {
-                    // Who takes no more requests still answers.
+                Ok(message @ (Message::Text(_) | Message::Binary(_))) => {
+                    // A method that takes no more requests still responds.
                     let _ = requests.send([&message.into_data()[..], b"\n"].concat().into()).await;
                 }
-                Message::Close(_) => return,
-                _ => {}
+                // The library has queued the echo.
+                Ok(Message::Close(_)) => return None,
+                Ok(_) => {}
+                Err(error) => return close_code(&error),
             }
         }
+        None
     };
     let answering = async {
         let body = ReceiverStream::new(waiting).map(Ok::<_, Infallible>);
@@ -141,9 +149,29 @@ async fn converse(
             _ = send_lines(answer.into_body(), &mut to_client) => {}
         }
     };
-    tokio::select! {
-        () = asking => {}
-        () = answering => {}
+    let code = tokio::select! {
+        code = receiving => code,
+        () = answering => return,
+    };
+    let mut socket = to_client.reunite(from_client).expect("they are halves of one socket");
+    let closing = async {
+        let _ = match code {
+            Some(code) => socket.close(Some(CloseFrame { code, reason: "".into() })).await,
+            None => socket.flush().await,
+        };
+        socket.get_mut().shutdown().await
+    };
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, closing).await;
+}
+
+/// The status of the close frame for an error in reading; `None` if the connection is lost.
+fn close_code(error: &SocketError) -> Option<CloseCode> {
+    match error {
+        SocketError::Protocol(ProtocolError::ResetWithoutClosingHandshake) => None,
+        SocketError::Protocol(_) => Some(CloseCode::Protocol),
+        SocketError::Capacity(_) => Some(CloseCode::Size),
+        SocketError::Utf8(_) => Some(CloseCode::Invalid),
+        _ => None,
     }
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
-use tokio_tungstenite::tungstenite::protocol::Role;
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role};
 
 const PATIENCE: Duration = Duration::from_secs(5);
 
@@ -92,7 +92,7 @@ async fn as_many_calls_as_streams_are_allowed() {
 }
 
 #[tokio::test]
-async fn a_websocket_watches() {
+async fn websocket_watches_and_echoes_the_close_frame() {
     let member = single("").await;
     let request = Request::get("/v3/watch")
         .header("connection", "Upgrade")
@@ -113,6 +113,10 @@ async fn a_websocket_watches() {
         let said = said.into_text().unwrap();
         assert!(said.ends_with(&format!(r#"}}{id},"created":true}}}}"#)), "{said}");
     }
+    let close = Message::Close(Some(CloseFrame { code: 4000.into(), reason: "".into() }));
+    socket.send(close.clone()).await.unwrap();
+    let echo = tokio::time::timeout(PATIENCE, socket.next()).await.unwrap();
+    assert_eq!(echo.unwrap().unwrap(), close);
 }
 
 /// A service that is restarted meanwhile tells its clients so, and none of them has half an answer.
