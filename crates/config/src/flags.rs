@@ -452,7 +452,7 @@ pub const FLAGS: &[Flag] = &[
     f(BEYOND, "client-cert-allowed-cn", Texts, "", W, "Common names of which a client certificate must have one; etcd has only the key for it."),
     f(BEYOND, "feature-gates", Gates, "", W, "What etcd switches so since 3.6 instead of by experimental flags, as Name=true,Name=false."),
     f(BEYOND, "memory-limit", Memory, "0", W, "Memory for caches, requests and responses together; the keys come on top. Bytes, a size (512Mi, 1.5GB), or a percentage of what the control group or the machine has (0: 50%)."),
-    f(BEYOND, "etcd-version", Text, release::DEFAULT, W, "The release of etcd that this member is to others: 3.5.N, 3.6.N or 3.7.N, or 3.5, 3.6 or 3.7 for the newest known one. With a configuration file, too."),
+    f(BEYOND, "etcd-version", Text, release::DEFAULT, W, "The etcd release to emulate: 3.5.N, 3.6.N or 3.7.N, or 3.5, 3.6 or 3.7 for the newest known one. Without the flag, RUSD_ETCD_VERSION sets it, or else ETCD_ETCD_VERSION. All three also apply with a configuration file."),
 
     legacy("cluster-active-size"), legacy("cluster-remove-delay"), legacy("cluster-sync-interval"),
     legacy("config"), legacy("force"), legacy("max-result-buffer"), legacy("max-retry-attempts"),
@@ -470,20 +470,32 @@ pub const USAGE: &str = "Usage:
   rusd --version
     Show the version.
 
-  rusd -h | --help
-    List the flags.
+  rusd help [COMMAND] | -h | --help
+    List the server's flags, or those of a command.
 
   rusd --config-file FILE
     Start the server from a YAML file. Other flags and environment variables are then ignored.
 
-  rusd gateway
+  rusd check DATA-DIR | SNAPSHOT-FILE | --endpoints URLS
+    Check a stopped member, a snapshot or a running cluster. rusd check-data is an alias.
+
+  rusd history record
+    Record every change in a cluster, rusd or etcd, for point-in-time recovery.
+
+  rusd history show
+    List recorded changes, or the values of keys at a point in time.
+
+  rusd history undo
+    Restore deleted or overwritten keys in a running cluster.
+
+  rusd history save
+    Write a snapshot file of any recorded revision.
+
+  rusd gateway start
     Run the TCP gateway.
 
-  rusd grpc-proxy
+  rusd grpc-proxy start
     Run the gRPC proxy.
-
-  rusd history
-    Record the changes of any etcd, and have any moment back.
 ";
 
 /// The sections of help, in order.
@@ -519,7 +531,7 @@ pub fn help(minor: &Minor) -> String {
 /// The text of docs/flags.md.
 pub fn markdown() -> String {
     let mut out = format!(
-        "# Flags\n\nGenerated from the table in `src/cli/flags.rs`; a test compares the two. \
+        "# Flags\n\nGenerated from the table in `crates/config/src/flags.rs`; a test compares the two. \
          Names and defaults are etcd {}'s.\n\nEvery flag can be set by its environment \
          variable, or by its key in a `--config-file`. Where etcd 3.6 has dropped \
          `experimental-` from a name, the flag, variable and key are taken by both names; with \

@@ -6,6 +6,7 @@ pub mod flags;
 pub mod gates;
 pub mod parse;
 pub mod settings;
+mod startup_log;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]

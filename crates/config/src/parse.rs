@@ -6,9 +6,14 @@ use super::file;
 use super::flags::{self, FLAGS, Flag, Kind, USAGE, help};
 use super::govalue;
 use super::settings::{ADVERTISE_UNSET, Config, ConfigError, DefaultHost};
+use super::startup_log;
 use super::values::Values;
 use rusd_base::release::{GIT_SHA, GO_VERSION, Release, go_arch};
 use rusd_obs::log::{Level, Note};
+
+/// The variables that stand for `--etcd-version`, by precedence. The second is for managers such as
+/// kops, which pass on only `ETCD_*`.
+pub(crate) const VERSION_VARIABLES: [&str; 2] = ["RUSD_ETCD_VERSION", "ETCD_ETCD_VERSION"];
 
 /// What the server's command line asks for.
 #[derive(Debug)]
@@ -53,6 +58,7 @@ pub fn parse(
     match outcome {
         Ok(mut config) => {
             notes.push(running(args));
+            notes.push(startup_log::identity(&config));
             config.startup_notes = notes;
             ServerCommand::Serve(Box::new(config))
         }
@@ -73,8 +79,8 @@ fn release_of(words: &[String], env: &[(String, String)]) -> Result<Release, Str
         FLAGS.iter().find(|flag| [Some(flag.name), flag.newer()].contains(&Some(name)))
     };
     let _ = read_flags(words, &mut values, any);
-    let variable = env.iter().find(|(name, text)| name == "RUSD_ETCD_VERSION" && !text.is_empty());
-    match variable {
+    let is_set = |wanted: &&str| env.iter().find(|(name, text)| name == wanted && !text.is_empty());
+    match VERSION_VARIABLES.iter().find_map(is_set) {
         Some((name, text)) if !values.is_set("etcd-version") => {
             Release::parse(text).map_err(|why| format!("invalid value for {name}: {why}"))
         }
@@ -193,8 +199,10 @@ fn configure(
         (path, _) => path.to_string(),
     };
     if !path.is_empty() {
-        let values = file::read(&path, values.minor(), notes)?;
-        let config = Config::from_values(&values, notes, default_host)?;
+        let from_file = file::read(&path, values.minor(), notes)?;
+        let config = Config::from_values(&from_file, notes, default_host)?;
+        notes.extend(startup_log::overridden_by_file(&values, env));
+        notes.extend(startup_log::without_effect(&from_file));
         notes.push(
             Note::info(
                 "loaded server configuration, other configuration command line flags and \
@@ -211,7 +219,9 @@ fn configure(
             notes.push(Note::info(format!("{name} increased to minimum value: {least}")));
         }
     }
-    Config::from_values(&values, notes, default_host)
+    let config = Config::from_values(&values, notes, default_host)?;
+    notes.extend(startup_log::without_effect(&values));
+    Ok(config)
 }
 
 /// Sets flags from ETCD_*. As in etcd, a variable whose flag is also given ends the program.
@@ -228,7 +238,7 @@ fn read_env(
                 .text("value", text),
         );
     }
-    // That one's variable is no etcd's, and may stand beside the flag.
+    // `release_of` reads the variables of `--etcd-version`, which may stand beside the flag.
     let minor = values.minor();
     let flags = FLAGS.iter().filter(|flag| flag.name != "etcd-version" && flag.is_in(minor));
     let mut flags: Vec<&'static Flag> = flags.collect();
@@ -260,7 +270,7 @@ fn read_env(
         if shadowed.contains(name) {
             return Err(ConfigError::Shadowed(name.clone()));
         }
-        if name.starts_with("ETCD_") {
+        if name.starts_with("ETCD_") && !VERSION_VARIABLES.contains(&name.as_str()) {
             notes.push(
                 Note::warn("unrecognized environment variable")
                     .text("environment-variable", &format!("{name}={text}")),

@@ -538,6 +538,26 @@ fn cli_release() {
     assert!(code == 1 && stderr.contains("no release of etcd"), "{stderr}");
 }
 
+#[test]
+fn etcd_variable_selects_the_release_unless_overridden() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let with_file = format!("--config-file={}", file.path().display());
+    let (etcd, rusd) = (("ETCD_ETCD_VERSION", "3.6.1"), ("RUSD_ETCD_VERSION", "3.7.1"));
+    for (words, env, release) in [
+        (&[][..], &[etcd][..], "3.6.1"),
+        (&[with_file.as_str()], &[etcd], "3.6.1"),
+        (&[], &[etcd, ("RUSD_ETCD_VERSION", "")], "3.6.1"),
+        (&[], &[etcd, rusd], "3.7.1"),
+        (&["--etcd-version=3.5.24"], &[etcd, rusd], "3.5.24"),
+    ] {
+        let ServerCommand::Serve(config) = run(words, env) else { panic!("{words:?} {env:?}") };
+        assert_eq!(config.release.name(), release);
+        assert!(!config.startup_notes.iter().any(|note| note.line().contains("ETCD_ETCD")));
+    }
+    let (stderr, code) = fails(run(&[], &[("ETCD_ETCD_VERSION", "4")]));
+    assert!(code == 1 && stderr.contains("invalid value for ETCD_ETCD_VERSION"), "{stderr}");
+}
+
 /// As in etcd 3.6.17 and 3.7.4.
 #[test]
 fn cli_flags_follow_the_version() {
