@@ -1,14 +1,17 @@
-//! A bucket of S3 as a target, set up by the variables that Amazon's tools read.
+//! An S3 bucket as a target.
 
-use super::connections::Connections;
+use super::aws::{self, Env};
 use super::{Habits, Target};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Setting};
+use object_store::aws::AmazonS3;
 use object_store::path::Path;
-use object_store::{Error, GetOptions, ObjectStore as _, PutMode, RetryConfig};
+use object_store::{
+    Error, GetOptions, ObjectStore as _, ObjectStoreExt as _, PutMode, RetryConfig,
+};
 use std::io;
+use std::path::PathBuf;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
@@ -19,20 +22,17 @@ const READERS: usize = 16;
 /// How often a request is repeated, and for how long, before its caller hears of it.
 const RETRIES_MAX: usize = 8;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
-/// The ways to credentials, each with what it needs. With none of them the library would ask the
-/// cloud's metadata address, which outside a cloud is a long wait for a puzzling error.
-const CREDENTIALS: [&[Setting]; 5] = [
-    &[Setting::AccessKeyId, Setting::SecretAccessKey],
-    &[Setting::WebIdentityTokenFile, Setting::RoleArn],
-    &[Setting::ContainerCredentialsRelativeUri],
-    &[Setting::ContainerCredentialsFullUri, Setting::ContainerAuthorizationTokenFile],
-    &[Setting::MetadataEndpoint],
-];
+/// The first pause after a put has conflicted with a concurrent one. It doubles with each of the
+/// [`RETRIES_MAX`] retries, to 13 s in all.
+const CONFLICT_PAUSE: Duration = Duration::from_millis(50);
+/// The default directory for temporary snapshots. `/tmp` is often in memory.
+const SCRATCH: &str = "/var/tmp";
 
 /// Not to be dropped within a runtime, since it has one.
 pub struct Bucket {
     store: AmazonS3,
     prefix: Path,
+    scratch: PathBuf,
     runtime: Runtime,
 }
 
@@ -40,22 +40,52 @@ impl Bucket {
     /// `place` is `BUCKET` or `BUCKET/PREFIX`.
     pub fn new(place: &str) -> io::Result<Bucket> {
         let (name, prefix) = place.split_once('/').unwrap_or((place, ""));
-        let settings = AmazonS3Builder::from_env().with_bucket_name(name);
-        check(&settings).map_err(io::Error::other)?;
         let retry = RetryConfig {
             max_retries: RETRIES_MAX,
             retry_timeout: RETRY_TIMEOUT,
             ..RetryConfig::default()
         };
-        let connections = Connections::new(std::env::var_os("AWS_CA_BUNDLE").map(Into::into));
-        let store = settings.with_retry(retry).with_http_connector(connections).build()?;
+        let env = Env::of_process();
+        let store = aws::client(name, &env, retry).map_err(io::Error::other)?;
+        let scratch = env.get("TMPDIR").unwrap_or(SCRATCH).into();
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).enable_all().build()?;
-        Ok(Bucket { store, prefix: Path::parse(prefix).map_err(io::Error::other)?, runtime })
+        Ok(Bucket {
+            store,
+            prefix: Path::parse(prefix).map_err(io::Error::other)?,
+            scratch,
+            runtime,
+        })
     }
 
     fn path(&self, name: &str) -> Path {
         self.prefix.parts().chain(Path::from(name).parts()).collect()
+    }
+
+    /// Creates an object, and returns false if it exists.
+    ///
+    /// The library reports both 412 and 409 as `AlreadyExists`, the first with its own error as the
+    /// source. But 409 (`ConditionalRequestConflict`) means only that another request for the name
+    /// was in flight, which may have failed.
+    async fn put_if_absent(&self, path: &Path, bytes: Bytes) -> Result<bool, Error> {
+        let mut pauses = (0..RETRIES_MAX).map(|retry| CONFLICT_PAUSE * (1 << retry));
+        loop {
+            let put = self.store.put_opts(path, bytes.clone().into(), PutMode::Create.into());
+            let conflict = match put.await {
+                Ok(_) => return Ok(true),
+                Err(Error::AlreadyExists { source, .. }) if source.is::<Error>() => {
+                    return Ok(false);
+                }
+                Err(Error::AlreadyExists { source, .. }) => source,
+                Err(error) => return Err(error),
+            };
+            // Some other servers respond with 409 for an object that exists.
+            if self.store.head(path).await.is_ok() {
+                return Ok(false);
+            }
+            let pause = pauses.next().ok_or(Error::Generic { store: "S3", source: conflict })?;
+            tokio::time::sleep(pause).await;
+        }
     }
 
     fn remove_all(&self, paths: BoxStream<'static, Result<Path, Error>>) -> io::Result<()> {
@@ -73,13 +103,7 @@ impl Bucket {
 
 impl Target for Bucket {
     fn create(&self, name: &str, bytes: Bytes) -> io::Result<bool> {
-        let path = self.path(name);
-        let put = self.store.put_opts(&path, bytes.into(), PutMode::Create.into());
-        match self.runtime.block_on(put) {
-            Ok(_) => Ok(true),
-            Err(Error::AlreadyExists { .. }) => Ok(false),
-            Err(error) => Err(error.into()),
-        }
+        Ok(self.runtime.block_on(self.put_if_absent(&self.path(name), bytes))?)
     }
 
     fn read(&self, name: &str, bytes_max: Option<usize>) -> io::Result<Bytes> {
@@ -113,56 +137,6 @@ impl Target for Bucket {
     }
 
     fn habits(&self) -> Habits {
-        // Not /tmp, which is often in memory.
-        let scratch = std::env::var_os("TMPDIR").unwrap_or_else(|| "/var/tmp".into()).into();
-        Habits { interval: INTERVAL, readers: READERS, scratch }
-    }
-}
-
-/// The library takes for granted that settings fit into URLs and headers.
-fn check(settings: &AmazonS3Builder) -> Result<(), String> {
-    let get = |setting: &Setting| settings.get_config_value(setting);
-    let in_name = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-    for (setting, what) in [(Setting::Bucket, "bucket"), (Setting::Region, "region")] {
-        if get(&setting).is_some_and(|name| name.is_empty() || !name.chars().all(in_name)) {
-            return Err(format!("the name of the {what} is not valid"));
-        }
-    }
-    for endpoint in [Setting::Endpoint, Setting::S3Endpoint].iter().filter_map(get) {
-        let uri: http::Uri = endpoint.parse().unwrap_or_default();
-        if !matches!(uri.scheme_str(), Some("http" | "https"))
-            || url::Url::parse(&endpoint).is_err()
-        {
-            return Err(format!("the endpoint {endpoint:?} is no URL like https://HOST:PORT"));
-        }
-    }
-    let mut sent = [Setting::AccessKeyId, Setting::Token].iter().filter_map(get);
-    if sent.any(|text| !text.chars().all(|c| c.is_ascii_graphic())) {
-        return Err("the access key or the token has a space, a line's end or the like".to_owned());
-    }
-    if !CREDENTIALS.iter().any(|way| way.iter().all(|setting| get(setting).is_some())) {
-        return Err("no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY".to_owned());
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn settings_are_refused_before_anything_is_asked() {
-        let half = AmazonS3Builder::new().with_bucket_name("b").with_access_key_id("id");
-        let good = || half.clone().with_secret_access_key("key");
-        assert_eq!(check(&good().with_endpoint("http://127.0.0.1:1")), Ok(()));
-        for (settings, why) in [
-            (half.clone(), "no credentials"),
-            (good().with_bucket_name("a b"), "bucket"),
-            (good().with_endpoint("127.0.0.1:1"), "no URL"),
-            (good().with_endpoint("http://127.0.0.1:99999"), "no URL"),
-            (good().with_access_key_id("id\n"), "a line's end"),
-        ] {
-            assert!(check(&settings).unwrap_err().contains(why), "{why}");
-        }
+        Habits { interval: INTERVAL, readers: READERS, scratch: self.scratch.clone() }
     }
 }

@@ -11,6 +11,7 @@ use object_store::client::{
 use parking_lot::Mutex;
 use rusd_base::url::Url;
 use rusd_transport::client::Client;
+use rusd_transport::proxy::HttpsProxy;
 use rusd_transport::tls::{Connector, TlsInfo};
 use rusd_transport::web::address;
 use std::path::PathBuf;
@@ -31,6 +32,7 @@ type Connection = (Url, Client<HttpRequestBody>);
 #[derive(Clone)]
 pub struct Connections {
     connector: Connector,
+    proxy: Option<HttpsProxy>,
     /// Taken and put back by the threads that read and write.
     idle: Arc<Mutex<Vec<Connection>>>,
 }
@@ -39,7 +41,13 @@ impl Connections {
     /// Servers are checked against this file, or against the system's roots.
     pub fn new(trusted_ca_file: Option<PathBuf>) -> Connections {
         let info = Arc::new(TlsInfo { trusted_ca_file, ..TlsInfo::default() });
-        Connections { connector: Connector::new(info, Vec::new()), idle: Arc::default() }
+        let connector = Connector::new(info, Vec::new());
+        Connections { connector, proxy: None, idle: Arc::default() }
+    }
+
+    /// The same settings with a proxy, and with connections of its own.
+    pub fn through(self, proxy: Option<HttpsProxy>) -> Connections {
+        Connections { proxy, idle: Arc::default(), ..self }
     }
 
     fn take_idle(&self, server: &Url) -> Option<Client<HttpRequestBody>> {
@@ -49,12 +57,16 @@ impl Connections {
         Some(idle.remove(at).1)
     }
 
-    async fn exchange(&self, mut request: HttpRequest) -> Result<HttpResponse, BoxError> {
+    /// Sends a request once, and reads the whole response.
+    pub async fn exchange(&self, mut request: HttpRequest) -> Result<HttpResponse, BoxError> {
         let uri = request.uri().clone();
         let server = address(&uri)?;
-        let mut client = match self.take_idle(&server) {
-            Some(client) => client,
-            None => Client::over(self.connector.connect(&server).await?).await?,
+        let mut client = match (self.take_idle(&server), &self.proxy) {
+            (Some(client), _) => client,
+            (None, None) => Client::over(self.connector.connect(&server).await?).await?,
+            (None, Some(proxy)) => {
+                Client::over(proxy.connect(&self.connector, &server).await?).await?
+            }
         };
         let host = uri.authority().map_or("", |authority| authority.as_str());
         request.headers_mut().entry(HOST).or_insert(host.parse()?);

@@ -1,5 +1,6 @@
 //! Where a history is kept: files that are created whole, read, listed and removed, never changed.
 
+mod aws;
 mod bucket;
 mod connections;
 mod folder;
