@@ -3,6 +3,7 @@
 //! timeouts. It works with any etcd, and never repeats a write that a member may have received.
 
 mod client;
+mod diagnosis;
 pub mod members;
 mod options;
 

@@ -53,6 +53,11 @@ pub enum Error {
 pub type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
+    /// Whether this machine's file system has failed, and not a member or a bucket.
+    fn is_local(&self) -> bool {
+        matches!(self, Error::Io { source, .. } if source.raw_os_error().is_some())
+    }
+
     /// For `map_err`: names the file that an error of the system is about.
     fn at(name: impl std::fmt::Display) -> impl Fn(std::io::Error) -> Error {
         move |source| Error::Io { name: name.to_string(), source }

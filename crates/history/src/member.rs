@@ -5,6 +5,7 @@
 use super::{Error, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
+use prost::Message as _;
 use rpc::kv_client::KvClient;
 use rpc::lease_client::LeaseClient;
 use rpc::maintenance_client::MaintenanceClient;
@@ -12,6 +13,7 @@ use rpc::watch_client::WatchClient;
 use rusd_base::error::Error as Etcd;
 use rusd_client::{Client, Members};
 use rusd_pb::etcdserverpb as rpc;
+use rusd_pb::mvccpb::KeyValue;
 use std::time::Duration;
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -44,8 +46,13 @@ impl<'a> Member<'a> {
     ) -> Result<(Member<'a>, rpc::StatusResponse)> {
         let client = Client::connect(access, &[endpoint.to_owned()]).map_err(Error::at("TLS"))?;
         let member = Member { access, client };
-        let status = member.status().await?;
-        Ok((member, status))
+        match member.status().await {
+            Ok(status) => Ok((member, status)),
+            Err(error) => {
+                let url = member.client.members().urls().concat();
+                Err(Error::Cluster(access.explain(&url, &error.to_string()).await))
+            }
+        }
     }
 
     pub async fn status(&self) -> Result<rpc::StatusResponse> {
@@ -71,6 +78,16 @@ impl<'a> Member<'a> {
         let question = || rpc::LeaseTimeToLiveRequest { id, keys: false };
         let call = async |link, asked| LeaseClient::new(link).lease_time_to_live(asked).await;
         Ok(self.ask(self.access.command_timeout, question, call).await?.granted_ttl)
+    }
+
+    /// A linearizable read of one key.
+    pub async fn get(&self, key: &Bytes) -> Result<Option<KeyValue>> {
+        let request = || rpc::RangeRequest { key: key.clone(), ..Default::default() };
+        let call = async |members, request| {
+            KvClient::new(members).max_decoding_message_size(usize::MAX).range(request).await
+        };
+        let row = self.ask(self.access.command_timeout, request, call).await?.kvs.pop();
+        row.map(KeyValue::decode).transpose().map_err(|error| Error::Cluster(error.to_string()))
     }
 
     pub async fn txn(&self, txn: &rpc::TxnRequest) -> Result<rpc::TxnResponse> {

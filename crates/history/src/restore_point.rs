@@ -58,6 +58,7 @@ impl<'a> Timeline<'a> {
         let (stretch, revision) = match when {
             When::Time(time_ms) => self.at_time(reading, *time_ms)?,
             When::Revision(revision) => (self.with_revision(*revision)?, *revision),
+            When::RevisionOrTime { .. } => return self.find(reading, &self.decide(when)?),
             When::BeforeDelete(key) => self.before_delete(reading, key)?,
             When::Latest => {
                 let (stretch, _) = self.based().next_back().ok_or_else(nothing_yet)?;
@@ -80,6 +81,28 @@ impl<'a> Timeline<'a> {
         let change = index.changes.iter().find(|change| change.revision == revision);
         let time_ms = change.ok_or_else(|| self.lacks_revision(revision))?.time_ms;
         Ok(Moment { stretch, base, revision, time_ms, pieces: first..last + 1 })
+    }
+
+    /// Resolves [`When::RevisionOrTime`]. It is a revision only if the history has that revision
+    /// and does not have that time. Otherwise the error says how to name either.
+    pub fn decide(&self, when: &When) -> Result<When> {
+        let When::RevisionOrTime { revision, time_ms } = *when else { return Ok(when.clone()) };
+        // One past the newest is where a script that follows the changes continues.
+        let is_revision =
+            self.based().any(|(s, b)| (b.revision..=s.newest() + 1).contains(&revision));
+        let is_time = self.based().any(|(s, b)| (b.time_ms..=s.end.time_ms).contains(&time_ms));
+        if is_revision && !is_time {
+            return Ok(When::Revision(revision));
+        }
+        let (time, seconds) = (self.view.time(time_ms), time_ms / 1000);
+        let fraction = match time_ms % 1000 {
+            0 => String::new(),
+            millis => format!(".{millis:03}"),
+        };
+        Err(Error::Refused(format!(
+            "{revision} is ambiguous: write @{seconds}{fraction} for the time {time}, or \
+             rev:{revision} for the revision"
+        )))
     }
 
     /// A moment in words.

@@ -125,6 +125,12 @@ impl Show<'_> {
     }
 
     fn changes(&self, reading: &mut Reading, since: Option<&When>, until: &When) -> Result<()> {
+        let since = since.map(|since| self.timeline.decide(since)).transpose()?;
+        let (since, until) = (since.as_ref(), &self.timeline.decide(until)?);
+        let newest = self.timeline.stretches().map(Stretch::newest).max().unwrap_or(0);
+        if matches!(since, Some(When::Revision(first)) if *first > newest) {
+            reading.console.note(&format!("--since is after the newest revision, {newest}"));
+        }
         let has_begun = |revision: i64, time_ms: i64| match since {
             Some(When::Revision(first)) => revision >= *first,
             Some(When::Time(first)) => time_ms >= *first,

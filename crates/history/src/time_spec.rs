@@ -1,23 +1,42 @@
-//! Times and moments as people write and read them. A time is milliseconds since the Unix epoch.
+//! Points in a history as people name and read them. A time is milliseconds since the Unix epoch.
+
+mod calendar;
+#[cfg(test)]
+mod tests;
+mod zone;
+
+pub use rusd_base::units::duration;
 
 use bytes::Bytes;
-use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
-use jiff::{Span, SpanRelativeTo, Timestamp, ZonedDateTime, civil};
+use jiff::{Timestamp, ZonedDateTime, civil};
+use rusd_base::units;
+use std::ops::Range;
 use std::time::Duration;
 
-/// A moment that is asked for.
+/// The Unix times, in seconds, that a pasted number may stand for: the years 2015 to 2099.
+const PLAUSIBLE_SECONDS: Range<i64> = 1_420_070_400..4_102_444_800;
+/// Decimal places of Unix times in seconds, milliseconds, microseconds and nanoseconds.
+const UNIX_PLACES: [u32; 4] = [0, 3, 6, 9];
+
+/// A requested point in the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum When {
     Time(i64),
     Revision(i64),
+    /// A bare number that is also a Unix time or a date. Only the history can tell which it is:
+    /// a restore raises revisions by a billion.
+    RevisionOrTime {
+        revision: i64,
+        time_ms: i64,
+    },
     /// The revision before the one that last deleted this key.
     BeforeDelete(Bytes),
-    /// The newest that is recorded.
+    /// The newest recorded revision.
     Latest,
 }
 
-/// How moments are looked for and told.
+/// The branch to search, and the zone in which times are printed.
 #[derive(Clone, Debug)]
 pub struct View {
     /// Only this branch, if one is named.
@@ -25,104 +44,138 @@ pub struct View {
     pub zone: TimeZone,
 }
 
+/// The reason why a text names no time.
+#[derive(Debug)]
+enum TimeError {
+    /// It is something else, such as a key.
+    Unrecognized,
+    /// It is meant as a time, but is ambiguous or impossible.
+    Rejected(String),
+}
+
+impl From<jiff::Error> for TimeError {
+    fn from(error: jiff::Error) -> TimeError {
+        TimeError::Rejected(error.to_string())
+    }
+}
+
 impl When {
-    /// Reads `latest`, a revision, or a time; one without a zone or day has that of `now`.
+    /// Parses `latest`, a revision, or a time. A time without a zone is in the zone of `now`, and
+    /// one without a day or a year is its latest occurrence up to `now`.
     pub fn parse(text: &str, now: &ZonedDateTime) -> Result<When, String> {
-        let text = text.trim();
-        if matches!(text, "latest" | "now") {
-            return Ok(When::Latest);
-        }
-        if let Ok(revision) = text.parse() {
-            return Ok(When::Revision(revision));
-        }
-        time(text, now).map(|time| When::Time(time.as_millisecond())).map_err(|why| {
-            format!(
-                "{text:?} is no time like '2026-12-20 03:12:05', '03:12 UTC' or '10m ago': {why}"
-            )
+        parse(text.trim(), now).map_err(|error| match error {
+            TimeError::Unrecognized => format!(
+                "{text:?} is not a time like '2026-12-20 03:12:05', '03:12 UTC', \
+                 'yesterday 23:54', '10m ago' or @SECONDS"
+            ),
+            TimeError::Rejected(why) => format!("{text:?}: {why}"),
         })
+    }
+
+    /// Whether `rest` continues `text` as a time, even as an ambiguous or impossible one.
+    pub fn is_continued_by(text: &str, rest: &str, now: &ZonedDateTime) -> bool {
+        match (parse(text.trim(), now), parse(&format!("{} {rest}", text.trim()), now)) {
+            (_, Err(TimeError::Unrecognized)) => false,
+            (Err(TimeError::Rejected(alone)), Err(TimeError::Rejected(joined))) => alone != joined,
+            _ => true,
+        }
     }
 }
 
 impl View {
-    /// A time in a form that [`When::parse`] takes, whatever the zone is then.
+    /// Formats a time so that [`When::parse`] reads it back in any zone.
     pub fn time(&self, time_ms: i64) -> String {
         let time = Timestamp::from_millisecond(time_ms).unwrap_or(Timestamp::MAX);
         time.to_zoned_datetime(self.zone.clone()).strftime("%Y-%m-%dT%H:%M:%S%.3f%:z").to_string()
     }
-}
 
-/// Reads a length of time above zero, such as `7d`, `1h30m` or `2 weeks`.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    let span = text.parse::<Span>();
-    let length = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
-    match length {
-        Ok(length) if length.is_positive() => Ok(length.unsigned_abs()),
-        _ => Err(format!("{text:?} is no length of time like 7d, 12h or 90s")),
+    /// [`View::time`] with the name of the zone, and with the time in UTC if that differs.
+    pub fn time_with_zone(&self, time_ms: i64) -> String {
+        let time = Timestamp::from_millisecond(time_ms).unwrap_or(Timestamp::MAX);
+        let (local, info) = (self.time(time_ms), self.zone.to_offset_info(time));
+        if info.offset().seconds() == 0 {
+            return format!("{local} (UTC)");
+        }
+        let name = self.zone.iana_name().unwrap_or("local time");
+        format!("{local} ({name}; {} UTC)", time.strftime("%Y-%m-%d %H:%M:%S"))
     }
 }
 
-/// A length of time in the unit of times.
+/// A duration in the unit of times.
 pub(super) fn millis(length: Duration) -> i64 {
     length.as_millis().try_into().unwrap_or(i64::MAX)
 }
 
-fn time(text: &str, now: &ZonedDateTime) -> Result<Timestamp, jiff::Error> {
-    if text.ends_with(" ago") {
-        return Ok(now.checked_add(text.parse::<Span>()?)?.timestamp());
+fn parse(text: &str, now: &ZonedDateTime) -> Result<When, TimeError> {
+    let lower = text.to_ascii_lowercase();
+    if matches!(lower.as_str(), "latest" | "now") {
+        return Ok(When::Latest);
     }
-    let (text, zone) = match text.rsplit_once(' ') {
-        Some((time, offset)) if offset.starts_with(['+', '-']) => {
-            (format!("{time}{offset}"), now.time_zone().clone())
+    if let Some(digits) = lower.strip_prefix("rev:") {
+        return digits.parse().map(When::Revision).map_err(|_| TimeError::Unrecognized);
+    }
+    if let Ok(number) = text.parse() {
+        return bare_number(text, number, now);
+    }
+    let time = match text.strip_prefix('@') {
+        Some(number) => unix_time(number).ok_or(TimeError::Unrecognized)?,
+        // As `journalctl -o short-unix` and Prometheus print it.
+        None => {
+            match unix_time(text).filter(|time| PLAUSIBLE_SECONDS.contains(&time.as_second())) {
+                Some(time) => time,
+                None => relative(text, now).unwrap_or_else(|| calendar::parse(text, now))?,
+            }
         }
-        Some((time, zone)) if zone.starts_with(char::is_alphabetic) => {
-            (time.to_owned(), TimeZone::get(zone)?)
-        }
-        _ => (text.to_owned(), now.time_zone().clone()),
     };
-    let has_day = text.as_bytes().get(2) != Some(&b':');
-    let today = now.with_time_zone(zone.clone()).date();
-    let text = if has_day { text } else { format!("{today} {text}") };
-    let pieces = Pieces::parse(&text)?;
-    if pieces.offset().is_some() {
-        return text.parse();
-    }
-    let local = pieces.date().to_datetime(pieces.time().unwrap_or(civil::Time::midnight()));
-    // When clocks are put back an hour comes twice, and a guess would restore the wrong one.
-    pieces.to_time_zone()?.unwrap_or(zone).to_ambiguous_timestamp(local).unambiguous()
+    Ok(When::Time(time.as_millisecond()))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn times_as_people_write_them() {
-        let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
-        let then: Timestamp = "2026-12-20T02:12:05Z".parse().unwrap();
-        let now = (then + Duration::from_secs(600)).to_zoned_datetime(zone.clone());
-        for text in [
-            "2026-12-20 03:12:05",
-            "2026-12-20T02:12:05Z",
-            "2026-12-19 21:12:05 -0500",
-            "2026-12-20 02:12:05 UTC",
-            "03:12:05",
-            "10m ago",
-            &View { branch: None, zone }.time(then.as_millisecond()),
-        ] {
-            assert_eq!(When::parse(text, &now), Ok(When::Time(then.as_millisecond())), "{text}");
-        }
-        assert_eq!(When::parse("17", &now), Ok(When::Revision(17)));
-        for text in ["", "soon", "25:00", "03:12 Nowhere", "2026-10-25 02:30", "99999 years ago"] {
-            assert!(When::parse(text, &now).is_err(), "{text}");
-        }
+fn bare_number(text: &str, number: i64, now: &ZonedDateTime) -> Result<When, TimeError> {
+    if number < 0 || (text.len() > 1 && text.starts_with('0')) {
+        let why = "write a time of day with a colon, as in 03:12, a time ago with a unit, as in \
+                   '5m ago', and a revision as plain digits";
+        return Err(TimeError::Rejected(why.to_owned()));
     }
+    let midnight = || {
+        let date: civil::Date = text.parse().ok().filter(|_| text.len() == "YYYYMMDD".len())?;
+        now.time_zone().to_timestamp(date.to_datetime(civil::Time::midnight())).ok()
+    };
+    let mut times = unix_time(text).into_iter().chain(midnight());
+    Ok(match times.find(|time| PLAUSIBLE_SECONDS.contains(&time.as_second())) {
+        Some(time) => When::RevisionOrTime { revision: number, time_ms: time.as_millisecond() },
+        None => When::Revision(number),
+    })
+}
 
-    #[test]
-    fn lengths_have_days_and_are_above_zero() {
-        assert_eq!(duration("7d"), Ok(Duration::from_secs(7 * 86_400)));
-        assert_eq!(duration("1h30m"), Ok(Duration::from_secs(5400)));
-        for text in ["7", "0s", "-1h", "1 month"] {
-            assert!(duration(text).is_err(), "{text}");
-        }
+/// Parses seconds since 1970 with an optional fraction. An integer that is only plausible in a
+/// smaller unit, such as Grafana's milliseconds, is read in that unit.
+fn unix_time(text: &str) -> Option<Timestamp> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    if !whole.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit()) {
+        return None;
     }
+    let whole: i64 = whole.parse().ok()?;
+    let is_plausible = |places: &u32| PLAUSIBLE_SECONDS.contains(&(whole / 10_i64.pow(*places)));
+    let places = UNIX_PLACES.into_iter().find(is_plausible).filter(|_| fraction.is_empty());
+    let unit = 10_i64.pow(places.unwrap_or(0));
+    let fraction_nanos: i64 = format!("{fraction:0<9.9}").parse().ok()?;
+    let nanos = whole % unit * (1_000_000_000 / unit) + fraction_nanos;
+    Timestamp::new(whole / unit, nanos.try_into().ok()?).ok()
+}
+
+/// Parses `10m ago`, journalctl's `-10m` and Grafana's `now-10m`. `None` for other forms.
+fn relative(text: &str, now: &ZonedDateTime) -> Option<Result<Timestamp, TimeError>> {
+    let after_now = text.strip_prefix("now").map_or(text, str::trim_start);
+    let length = text.strip_suffix(" ago").or_else(|| after_now.strip_prefix('-'));
+    let Some(length) = length.map(str::trim) else {
+        let is_duration = !text.contains(':') && units::span(text).is_ok();
+        let why = format!("a duration is not a time; did you mean '{text} ago'?");
+        return is_duration.then_some(Err(TimeError::Rejected(why)));
+    };
+    let span = units::span(length).map_err(|why| match text.contains(' ') {
+        // As in `now-5m KEY`.
+        true if !text.ends_with(" ago") => TimeError::Unrecognized,
+        _ => TimeError::Rejected(why),
+    });
+    Some(span.and_then(|span| Ok(now.checked_sub(span.abs())?.timestamp())))
 }

@@ -1,58 +1,58 @@
-//! `rusd history undo`: creates again the keys that were there at a moment and are gone now.
+//! `rusd history undo`: restores keys in a running cluster to their values at a restore point.
 //!
-//! Each is written by a transaction of its own that holds only if the key is absent. So nothing is
-//! overwritten, the keys get their old order of creation, and a second run does what is left.
+//! Each key is written by a transaction of its own, which succeeds only if the key's revision is
+//! still the one that was read. So no concurrent write is lost, deleted keys get their old order of
+//! creation, and a second run does what is left.
+
+mod report;
 
 use super::archive::Archive;
 use super::keys::{Keys, shown};
 use super::member::{Access, Member, block_on};
 use super::read_ahead::Reading;
-use super::restore_point::Timeline;
-use super::state::values;
+use super::restore_point::{Moment, Timeline};
+use super::state::{Rows, State, values};
 use super::time_spec::{View, When};
 use super::{Console, Error, Result};
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use futures_util::future::try_join_all;
+use report::Outcome;
 use rpc::compare::{CompareResult, CompareTarget, TargetUnion};
 use rusd_pb::etcdserverpb as rpc;
 use rusd_pb::mvccpb::KeyValue;
-use serde_json::json;
 
-/// Keys that are looked for at a time.
+/// Keys that are read concurrently.
 const LOOKUPS_MAX: usize = 64;
 
 #[derive(Clone, Debug)]
 pub struct Options {
     pub access: Access,
-    /// Of keys with leases, only the named ones come back.
+    /// A key that had a lease is restored only if it is named.
     pub keys: Keys,
     pub when: When,
     pub view: View,
-    /// Write; otherwise only tell.
+    /// Write. Otherwise it is a dry run.
     pub yes: bool,
-    /// Write also to a cluster that the history is not of.
+    /// Also restore keys that exist with another value.
+    pub overwrite: bool,
+    /// Allow a cluster other than the recorded one.
     pub other_cluster: bool,
     pub is_json: bool,
 }
 
-/// What becomes of a key of then.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
-    There,
-    Leased,
-    Created,
-    CreatedWithoutLease,
-}
-
-/// Prints each key that is gone with what becomes of it, and a sum.
+/// Prints each key that is missing or differs with what was done about it, and a summary. Fails if
+/// nothing that was selected existed at the restore point.
 pub fn run(archive: &Archive, options: &Options, console: &mut dyn Console) -> Result<()> {
     let reading = &mut Reading { archive, console };
     let timeline = Timeline::read(reading, &options.view)?;
     let moment = timeline.find(reading, &options.when)?;
     let mut then: Vec<KeyValue> = values(reading, &moment, &options.keys)?.into_values().collect();
+    reading.console.note(&format!("{}, keys: {}", timeline.tell(&moment), then.len()));
+    if then.is_empty() {
+        return Err(nothing_selected(reading, &moment, &options.keys)?);
+    }
+    note_unmatched(&options.keys, &then, console);
     then.sort_by_key(|kv| kv.create_revision);
-    console.note(&format!("{}, keys: {}", timeline.tell(&moment), then.len()));
-    let fates = block_on(async {
+    let outcomes = block_on(async {
         let (member, id) = any_member(&options.access).await?;
         let recorded = moment.stretch.end.cluster_id;
         if id != recorded && !options.other_cluster {
@@ -65,21 +65,40 @@ pub fn run(archive: &Archive, options: &Options, console: &mut dyn Console) -> R
             .await
             .map_err(|error| Error::Refused(format!("{error}; the same command does what is left")))
     })?;
-    if options.is_json {
-        return Ok(());
-    }
-    let count = |fate| fates.iter().filter(|other| **other == fate).count();
-    let (there, leased) = (count(Fate::There), count(Fate::Leased));
-    let (created, verb) = (fates.len() - there - leased, ["to create", "created"]);
-    let verb = verb[usize::from(options.yes)];
-    writeln!(console, "{created} {verb}, {there} still there, {leased} left out for a lease.")?;
-    if !options.yes {
-        writeln!(console, "Nothing was written: --yes does it.")?;
-    }
-    Ok(())
+    report::summary(options, &outcomes, console)
 }
 
-/// The first that answers and has a leader, and the id of its cluster.
+/// The error for a selection without keys, with the likely cause.
+fn nothing_selected(reading: &mut Reading, moment: &Moment, keys: &Keys) -> Result<Error> {
+    let as_prefixes = Keys { named: Vec::new(), prefixes: keys.named.clone() };
+    let below = match keys.named.is_empty() {
+        true => 0,
+        false => State::find(reading, moment, &as_prefixes, Rows::Compacted)?.keys,
+    };
+    let advice = match below {
+        0 => "Check the spelling, and that the moment is after they were created and before they \
+              were deleted. A KEY matches exactly, and --prefix matches all keys that begin with it"
+            .to_owned(),
+        _ => format!("A KEY matches exactly; with --prefix before each, {below} would match"),
+    };
+    let revision = moment.revision;
+    Ok(Error::Refused(format!("none of these keys existed at revision {revision}. {advice}")))
+}
+
+/// Warns of each key and prefix that matches nothing in `then`, which is sorted by key.
+fn note_unmatched(keys: &Keys, then: &[KeyValue], console: &mut dyn Console) {
+    let first_from = |key: &[u8]| then.get(then.partition_point(|kv| kv.key < *key));
+    for key in keys.named.iter().filter(|key| first_from(key).is_none_or(|kv| kv.key != *key)) {
+        console.note(&format!("the key {} did not exist then; is it a --prefix?", shown(key)));
+    }
+    for prefix in &keys.prefixes {
+        if first_from(prefix).is_none_or(|kv| !kv.key.starts_with(prefix)) {
+            console.note(&format!("no key with the prefix {} existed then", shown(prefix)));
+        }
+    }
+}
+
+/// The first member that responds and has a leader, and the ID of its cluster.
 async fn any_member(access: &Access) -> Result<(Member<'_>, u64)> {
     let mut failures = Vec::new();
     for endpoint in &access.endpoints {
@@ -99,71 +118,79 @@ async fn undo(
     options: &Options,
     then: &[KeyValue],
     console: &mut dyn Console,
-) -> Result<Vec<Fate>> {
-    let mut fates = Vec::with_capacity(then.len());
-    for some in then.chunks(LOOKUPS_MAX) {
-        let absent = try_join_all(some.iter().map(|kv| if_absent(member, kv, None))).await?;
-        for (kv, is_absent) in some.iter().zip(absent) {
-            let fate = if is_absent { create(member, options, kv).await? } else { Fate::There };
-            tell(options, kv, fate, console)?;
-            fates.push(fate);
+) -> Result<Vec<Outcome>> {
+    let mut outcomes = Vec::with_capacity(then.len());
+    for batch in then.chunks(LOOKUPS_MAX) {
+        let current = try_join_all(batch.iter().map(|old| get(member, old))).await?;
+        for (old, current) in batch.iter().zip(current) {
+            let outcome = restore(member, options, old, current).await?;
+            report::key(options, old, outcome, console)?;
+            outcomes.push(outcome);
+            console.progress("restoring keys", outcomes.len() as u64, then.len() as u64);
         }
         console.flush()?;
-        console.progress("undoing", fates.len() as u64, then.len() as u64);
     }
-    Ok(fates)
+    Ok(outcomes)
 }
 
-async fn create(member: &Member<'_>, options: &Options, kv: &KeyValue) -> Result<Fate> {
-    let (lease, fate) = match kv.lease {
-        0 => (0, Fate::Created),
-        _ if !options.keys.named.contains(&kv.key) => return Ok(Fate::Leased),
-        lease if member.granted_ttl(lease).await? > 0 => (lease, Fate::Created),
-        _ => (0, Fate::CreatedWithoutLease),
-    };
-    let (key, value) = (kv.key.clone(), kv.value.clone());
-    let put = rpc::PutRequest { key, value, lease, ..rpc::PutRequest::default() };
-    let came_meanwhile = options.yes && !if_absent(member, kv, Some(put)).await?;
-    Ok(if came_meanwhile { Fate::There } else { fate })
-}
-
-/// Whether the key is absent, in which case the put is done.
-async fn if_absent(
+async fn restore(
     member: &Member<'_>,
-    kv: &KeyValue,
-    put: Option<rpc::PutRequest>,
+    options: &Options,
+    old: &KeyValue,
+    current: Option<KeyValue>,
+) -> Result<Outcome> {
+    match &current {
+        Some(current) if current.value == old.value => return Ok(Outcome::Unchanged),
+        Some(_) if !options.overwrite => return Ok(Outcome::Differs),
+        _ => {}
+    }
+    let lease = match old.lease {
+        0 => 0,
+        _ if !options.keys.named.contains(&old.key) => return Ok(Outcome::Leased),
+        lease if member.granted_ttl(lease).await? > 0 => lease,
+        _ => 0,
+    };
+    // An absent key compares as revision 0.
+    let revision = current.as_ref().map_or(0, |current| current.mod_revision);
+    if !options.yes || put_if_unmodified(member, old, lease, revision).await? {
+        return Ok(Outcome::Restored {
+            existed: current.is_some(),
+            lost_lease: lease != old.lease,
+        });
+    }
+    Ok(match get(member, old).await? {
+        Some(current) if current.value == old.value => Outcome::Unchanged,
+        Some(_) if !options.overwrite => Outcome::Differs,
+        _ => Outcome::Conflict,
+    })
+}
+
+async fn get(member: &Member<'_>, old: &KeyValue) -> Result<Option<KeyValue>> {
+    member.get(&old.key).await.map_err(about(old))
+}
+
+/// Puts the old value if the key was last modified at `revision`, and returns whether it did.
+async fn put_if_unmodified(
+    member: &Member<'_>,
+    old: &KeyValue,
+    lease: i64,
+    revision: i64,
 ) -> Result<bool> {
-    let absent = rpc::Compare {
-        key: kv.key.clone(),
-        target: CompareTarget::Create.into(),
+    let unmodified = rpc::Compare {
+        key: old.key.clone(),
+        target: CompareTarget::Mod.into(),
         result: CompareResult::Equal.into(),
-        target_union: Some(TargetUnion::CreateRevision(0)),
+        target_union: Some(TargetUnion::ModRevision(revision)),
         ..rpc::Compare::default()
     };
-    // A transaction without a request counts as serializable, and may be answered from the past.
-    let look = rpc::RangeRequest { key: kv.key.clone(), count_only: true, ..Default::default() };
-    let request = Some(match put {
-        Some(put) => rpc::request_op::Request::RequestPut(put),
-        None => rpc::request_op::Request::RequestRange(look),
-    });
-    let success = vec![rpc::RequestOp { request }];
-    let txn = rpc::TxnRequest { compare: vec![absent], success, failure: Vec::new() };
-    let named = |error| Error::Cluster(format!("{}: {error}", shown(&kv.key)));
-    Ok(member.txn(&txn).await.map_err(named)?.succeeded)
+    let (key, value) = (old.key.clone(), old.value.clone());
+    let put = rpc::PutRequest { key, value, lease, ..rpc::PutRequest::default() };
+    let success = vec![rpc::RequestOp { request: Some(rpc::request_op::Request::RequestPut(put)) }];
+    let txn = rpc::TxnRequest { compare: vec![unmodified], success, failure: Vec::new() };
+    Ok(member.txn(&txn).await.map_err(about(old))?.succeeded)
 }
 
-fn tell(options: &Options, kv: &KeyValue, fate: Fate, console: &mut dyn Console) -> Result<()> {
-    let create = if options.yes { "created" } else { "would create" };
-    let (action, remark) = match fate {
-        Fate::There => return Ok(()),
-        Fate::Leased => ("left out", ", which had a lease"),
-        Fate::Created => (create, ""),
-        Fate::CreatedWithoutLease => (create, " without its lease, which has ended"),
-    };
-    if options.is_json {
-        let lease = if fate == Fate::CreatedWithoutLease { 0 } else { kv.lease };
-        let key = BASE64_STANDARD.encode(&kv.key);
-        return Ok(writeln!(console, "{}", json!({"action": action, "key": key, "lease": lease}))?);
-    }
-    Ok(writeln!(console, "{action} {}{remark}", shown(&kv.key))?)
+/// For `map_err`: names the key that a call has failed for.
+fn about(kv: &KeyValue) -> impl Fn(Error) -> Error {
+    |error| Error::Cluster(format!("{}: {error}", shown(&kv.key)))
 }

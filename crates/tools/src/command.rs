@@ -3,8 +3,10 @@
 use crate::check::args::{self as check, CheckTarget, UNCHECKED};
 use crate::gateway::args::{self as gateway, GatewayConfig};
 use crate::grpc_proxy_args::{self, GrpcProxyConfig};
+use crate::help;
 use crate::history::args::{self as history, History};
 use crate::pflag::Stop;
+use jiff::tz::TimeZone;
 use rusd_base::clock::{Clock, SystemClock};
 use rusd_base::release::Release;
 use rusd_client::ConnectOptions;
@@ -66,15 +68,24 @@ pub fn parse(args: &[String], env: &[(String, String)], default_host: DefaultHos
         }
         Some("history") => {
             let now = jiff::Timestamp::UNIX_EPOCH + SystemClock.unix();
-            let now = now.to_zoned_datetime(jiff::tz::TimeZone::system());
+            let now = now.to_zoned_datetime(local_zone(env));
             (history::history(rest, env, now).map(Box::new).map(Command::History), 1)
         }
+        Some("help") => return help::of(rest, |args| parse(args, env, default_host)),
+        Some(word) if !word.is_empty() && !word.starts_with('-') => return help::unknown(word),
         _ => return rusd_config::parse(args, env, default_host).into(),
     };
     parsed.unwrap_or_else(|stop| match stop {
         Stop::Help(text) => Command::Print(text),
         Stop::Refused(stderr) => Command::Exit { stderr, code: usage_error_code },
     })
+}
+
+/// The system's zone, which is UTC if none is configured. If `TZ` names one that cannot be found it
+/// is the unknown zone, in which local times are rejected.
+fn local_zone(env: &[(String, String)]) -> TimeZone {
+    let is_named = env.iter().any(|(name, value)| name == "TZ" && !value.is_empty());
+    TimeZone::try_system().unwrap_or(if is_named { TimeZone::unknown() } else { TimeZone::UTC })
 }
 
 impl From<ServerCommand> for Command {
@@ -140,6 +151,46 @@ mod tests {
         assert_eq!(check.endpoints, ["a:1", "b:2"]);
         assert_eq!(check.cacert, Some("y".into()));
         assert_eq!(check.login.unwrap().password, "a:b");
+    }
+
+    #[test]
+    fn commands_reject_unsupported_cluster_and_credential_variables() {
+        let undo = ["history", "undo", "--from=h", "--at=latest", "key"];
+        for words in [&["check", "--debug"][..], &["history", "record", "--to=h"], &undo] {
+            for name in ["DISCOVERY_SRV", "AUTH_JWT_TOKEN", "ENDPOINT", "CA_FILE", "USERNAME"] {
+                let name = format!("ETCDCTL_{name}");
+                let Command::Exit { stderr, .. } = run(words, &[(&name, "x")]) else { panic!() };
+                assert!(stderr.contains(&format!("{name} is not supported")), "{stderr}");
+            }
+            let harmless = [
+                ("ETCDCTL_API", "3"),
+                ("ETCDCTL_DEBUG", "yes"),
+                ("ETCDCTL_DISCOVERY_SRV", ""),
+                ("ETCDCTL_CA_FILE", "ca"),
+                ("ETCDCTL_CACERT", "ca"),
+            ];
+            assert!(!matches!(run(words, &harmless), Command::Exit { .. }), "{words:?}");
+        }
+        let offline = run(&["history", "show", "--from=h"], &[("ETCDCTL_DISCOVERY_SRV", "x")]);
+        assert!(matches!(offline, Command::History(_)));
+    }
+
+    #[test]
+    fn help_lists_every_command() {
+        for words in [&["help"][..], &["-h"], &["--help"], &["chek"], &["help", "chek"]] {
+            let text = match run(words, &[]) {
+                Command::Print(text) => text,
+                Command::Exit { stderr, code: 1 } if stderr.contains("'rusd check'?") => stderr,
+                other => panic!("{words:?}: {other:?}"),
+            };
+            for command in help::COMMANDS {
+                assert!(text.contains(&format!("rusd {command}")), "{command} in {text}");
+            }
+        }
+        for command in help::COMMANDS {
+            let words: Vec<&str> = ["help"].into_iter().chain(command.split(' ')).collect();
+            assert!(matches!(run(&words, &[]), Command::Print(_)), "{command}");
+        }
     }
 
     #[test]

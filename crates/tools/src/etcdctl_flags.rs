@@ -14,31 +14,90 @@ pub const CONNECTION: &[Opt] = &[
     Opt("cert", Kind::Text, "", "certificate of this client"),
     Opt("command-timeout", Kind::Duration, "5s", "timeout of each request"),
     Opt("dial-timeout", Kind::Duration, "2s", "additional time for the first request"),
-    Opt("endpoints", Kind::List, "127.0.0.1:2379", "members of the cluster, with commas"),
+    Opt("endpoints", Kind::List, "127.0.0.1:2379", "comma-separated members of the cluster"),
     Opt("insecure-skip-tls-verify", Kind::Bool, "false", "do not verify the members' certificates"),
-    Opt("insecure-transport", Kind::Bool, "true", "no TLS unless a URL or a flag asks for it"),
+    Opt("insecure-transport", Kind::Bool, "true", "no TLS unless a URL or a flag requires it"),
     Opt("key", Kind::Text, "", "private key of this client's certificate"),
-    Opt("password", Kind::Text, "", "password of the user; better in ETCDCTL_PASSWORD"),
+    Opt("password", Kind::Text, "", "password of the user; prefer ETCDCTL_PASSWORD"),
     Opt("user", Kind::Text, "", "NAME or NAME:PASSWORD"),
 ];
 
-/// Parses `words` as [`pflag::read`] does. Connection flags among `options` that are not given are
-/// taken from their variables, and `-w` stands for `--write-out`.
+/// etcdctl's flags that only tune it. They are accepted and ignored, so that one list of flags
+/// serves etcdctl and rusd.
+const IGNORED: &[Opt] = &[
+    Opt("debug", Kind::Bool, "", ""),
+    Opt("insecure-discovery", Kind::Bool, "", ""),
+    Opt("keepalive-time", Kind::Duration, "", ""),
+    Opt("keepalive-timeout", Kind::Duration, "", ""),
+    Opt("max-recv-bytes", Kind::Int, "", ""),
+    Opt("max-request-bytes", Kind::Int, "", ""),
+];
+
+/// etcdctl's flags that choose the cluster or the credentials and are not supported, each with the
+/// flag to use instead. Ignoring one could send a write to the wrong cluster.
+const UNSUPPORTED: &[(&str, &str)] = &[
+    ("auth-jwt-token", "user"),
+    ("discovery-srv", "endpoints"),
+    ("discovery-srv-name", "endpoints"),
+];
+
+/// The same for etcdctl v2. Environments often set both generations, so one of these is an error
+/// only if its replacement is not given.
+const V2_FLAGS: &[(&str, &str)] = &[
+    ("ca-file", "cacert"),
+    ("cert-file", "cert"),
+    ("endpoint", "endpoints"),
+    ("key-file", "key"),
+    ("peers", "endpoints"),
+    ("username", "user"),
+];
+
+/// Parses `words` as [`pflag::read`] does, with the flags of [`CONNECTION`] added to `options`.
+/// Those that are not given are taken from their variables, and `-w` stands for `--write-out`.
 pub fn read(
     options: &[Opt],
     words: &[String],
     env: &[(String, String)],
 ) -> Result<Option<Given>, String> {
     let (flags, rest) = words.split_at(words.iter().take_while(|word| *word != "--").count());
-    let mut full = Vec::new();
-    for Opt(name, ..) in CONNECTION {
-        if options.iter().any(|option| option.0 == *name) && !has_flag(flags, name) {
-            full.extend(variable(env, name).map(|value| format!("--{name}={value}")));
-        }
+    let flags: Vec<String> = flags.iter().map(|word| spell_out(word)).collect();
+    if flags.iter().any(|word| word == "-h" || word == "--help") {
+        return Ok(None);
     }
-    full.extend(flags.iter().map(|word| spell_out(word)));
+    reject_unsupported(&flags, env)?;
+    let mut full = Vec::new();
+    for Opt(name, ..) in CONNECTION.iter().filter(|option| !has_flag(&flags, option.0)) {
+        full.extend(variable(env, name).map(|value| format!("--{name}={value}")));
+    }
+    full.extend(flags);
     full.extend_from_slice(rest);
-    pflag::read(options, &full)
+    pflag::read(&[options, CONNECTION, IGNORED].concat(), &full)
+}
+
+/// The part of a command's help that lists [`CONNECTION`].
+pub fn help() -> String {
+    let rows = pflag::flag_rows(CONNECTION, "");
+    let rows = rows.split_inclusive('\n').filter(|row| !row.contains("--help"));
+    format!(
+        "Connection flags, as for etcdctl (or ETCDCTL_* variables):\n{}",
+        String::from_iter(rows)
+    )
+}
+
+fn reject_unsupported(flags: &[String], env: &[(String, String)]) -> Result<(), String> {
+    let is_given = |name| has_flag(flags, name) || variable(env, name).is_some();
+    let unreplaced = V2_FLAGS.iter().filter(|(_, replacement)| !is_given(replacement));
+    match UNSUPPORTED.iter().chain(unreplaced).find(|(name, _)| is_given(name)) {
+        None => Ok(()),
+        Some((name, replacement)) if has_flag(flags, name) => {
+            Err(format!("--{name} is not supported; use --{replacement}"))
+        }
+        Some((name, replacement)) => Err(format!(
+            "{} is not supported; unset it, and use --{replacement} or {}",
+            variable_name(name),
+            variable_name(replacement)
+        )),
+    }
 }
 
 fn spell_out(word: &str) -> String {
@@ -46,6 +105,7 @@ fn spell_out(word: &str) -> String {
         Some("") => "--write-out".to_owned(),
         Some("json" | "=json") => "--write-out=json".to_owned(),
         Some("simple" | "=simple") => "--write-out=simple".to_owned(),
+        _ if word == "-d" || word.starts_with("-d=") => word.replacen("-d", "--discovery-srv", 1),
         _ => word.to_owned(),
     }
 }
@@ -55,9 +115,13 @@ fn has_flag(words: &[String], name: &str) -> bool {
     names.any(|given| given == name)
 }
 
+fn variable_name(flag: &str) -> String {
+    format!("ETCDCTL_{}", flag.to_uppercase().replace('-', "_"))
+}
+
 /// The value of a flag's variable. An empty one counts as unset.
 fn variable<'a>(env: &'a [(String, String)], flag: &str) -> Option<&'a str> {
-    let name = format!("ETCDCTL_{}", flag.to_uppercase().replace('-', "_"));
+    let name = variable_name(flag);
     let found = env.iter().find(|(key, value)| *key == name && !value.is_empty());
     found.map(|(_, value)| value.as_str())
 }
@@ -75,12 +139,12 @@ pub fn connect_options(given: &Given) -> Result<ConnectOptions, String> {
         (user, "") => Some(user.split_once(':').ok_or("--user needs a password")?),
         both => Some(both),
     };
-    let endpoints = given.list("endpoints");
+    let endpoints = Vec::from_iter(given.list("endpoints").iter().map(|it| it.trim().to_owned()));
     if endpoints.is_empty() || endpoints.iter().any(String::is_empty) {
         return Err("--endpoints has an empty endpoint".to_owned());
     }
     if given.text("cert").is_empty() != given.text("key").is_empty() {
-        return Err("--cert and --key, which are files of TLS, go together".to_owned());
+        return Err("--cert and --key must be given together for TLS".to_owned());
     }
     Ok(ConnectOptions {
         endpoints,
@@ -107,13 +171,15 @@ impl ConnectionArgs<'_> {
         has_flag(&self.words, "endpoints")
     }
 
-    /// Whether the flag or its variable names endpoints.
-    pub fn has_endpoints(&self) -> bool {
-        self.has_endpoints_flag() || variable(self.env, "endpoints").is_some()
+    /// Whether a cluster is meant: a connection flag is given, or a variable names a cluster.
+    pub fn names_a_cluster(&self) -> bool {
+        let others = UNSUPPORTED.iter().chain(V2_FLAGS).filter(|(_, flag)| *flag == "endpoints");
+        let mut names = others.map(|(name, _)| *name).chain(["endpoints"]);
+        !self.words.is_empty() || names.any(|name| variable(self.env, name).is_some())
     }
 
     pub fn options(&self) -> Result<ConnectOptions, Stop> {
-        let given = read(CONNECTION, &self.words, self.env);
+        let given = read(&[], &self.words, self.env);
         let given = given.and_then(|given| given.ok_or_else(|| "unexpected --help".to_owned()));
         let options = given.and_then(|given| connect_options(&given));
         options.map_err(|why| Stop::Refused(format!("Error: {why}\n")))
@@ -133,7 +199,9 @@ pub fn parse_with<'a, T: FromArgs>(
             own.extend([word].into_iter().chain(words.by_ref()).cloned());
         } else if let Some(flag) = spell_out(word).strip_prefix("--") {
             let (name, value) = flag.split_once('=').map_or((flag, None), |(n, v)| (n, Some(v)));
-            match CONNECTION.iter().find(|option| option.0 == name) {
+            reject_unsupported(&[format!("--{name}")], &[])
+                .map_err(|why| Stop::Refused(format!("Error: {why}\n")))?;
+            match CONNECTION.iter().chain(IGNORED).find(|option| option.0 == name) {
                 Some(Opt(_, kind, ..)) => {
                     connection.push(word.clone());
                     if value.is_none() && *kind != Kind::Bool {
@@ -152,9 +220,7 @@ pub fn parse_with<'a, T: FromArgs>(
     match T::from_args(&["rusd", command], &own) {
         Ok(args) => Ok((args, ConnectionArgs { words: connection, env })),
         Err(early) if early.status.is_ok() => {
-            let rows = pflag::flag_rows(CONNECTION, command);
-            let heading = "Connection flags, as for etcdctl (or ETCDCTL_* variables)";
-            Err(Stop::Help(format!("{}\n{heading}:\n{rows}", early.output)))
+            Err(Stop::Help(format!("{}\n{}", early.output, help())))
         }
         Err(early) => Err(Stop::Refused(early.output)),
     }

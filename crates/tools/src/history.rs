@@ -1,6 +1,7 @@
 //! `rusd history`: its commands with their streams, signals and exit codes.
 
 pub mod args;
+mod point_flags;
 
 use args::{History, Verb};
 use rusd_base::clock::{Clock, SystemClock};
@@ -17,6 +18,9 @@ use std::io::{self, ErrorKind, Write, stderr, stdout};
 /// Runs a command; the exit code, which is 0 or 1.
 pub fn run(History { target, verb }: &History) -> i32 {
     let terminal = &mut Terminal(Bar::new(SystemClock.now()));
+    for line in point_flags::understood(verb) {
+        terminal.note(&line);
+    }
     let open = || Archive::open(target);
     let done = match verb {
         Verb::Record(options) => record(target, options),
@@ -37,6 +41,7 @@ pub fn run(History { target, verb }: &History) -> i32 {
 
 fn record(target: &str, options: &record::Options) -> Result<()> {
     log::init(&LogConfig::default()).map_err(Error::Refused)?;
+    systemd::extend_start_timeout();
     let archive = Archive::create(target)?;
     let stop = stop().map_err(|source| Error::Io { name: "signals".to_owned(), source })?;
     record::run(&archive, options, &|| systemd::notify("READY=1"), stop)

@@ -8,6 +8,7 @@ pub mod daemon;
 pub mod etcdctl_flags;
 pub mod gateway;
 pub mod grpc_proxy_args;
+mod help;
 pub mod history;
 pub mod pflag;
 pub mod srv_discovery;

@@ -40,6 +40,8 @@ pub struct Given {
     /// So many of them were written; defaults follow.
     written: usize,
     words: Vec<String>,
+    /// For each of the `words` before `--`, the number of options that precede it.
+    positions: Vec<usize>,
 }
 
 /// Why there are none.
@@ -71,6 +73,18 @@ impl Given {
     /// The words that are no options.
     pub fn words(&self) -> &[String] {
         &self.words
+    }
+
+    /// The words between the last occurrence of an option and `--`: those that follow the option
+    /// directly, and those that follow a later one.
+    pub fn words_after(&self, name: &str) -> (&[String], &[String]) {
+        let written = &self.options[..self.written];
+        let Some(index) = written.iter().rposition(|(known, _)| *known == name) else {
+            return (&[], &[]);
+        };
+        let start = self.positions.partition_point(|position| *position <= index);
+        let end = self.positions.partition_point(|position| *position <= index + 1);
+        (&self.words[start..end], &self.words[end..self.positions.len()])
     }
 
     pub fn is_on(&self, name: &str) -> bool {
@@ -147,7 +161,7 @@ impl Program {
 
 /// Reads a command's words; nothing if they ask for help. An error says what is wrong with them.
 pub fn read(options: &[Opt], words: &[String]) -> Result<Option<Given>, String> {
-    let (mut given, mut others) = (Vec::new(), Vec::new());
+    let (mut given, mut others, mut positions) = (Vec::new(), Vec::new(), Vec::new());
     let mut words = words.iter();
     while let Some(word) = words.next() {
         if word == "--" {
@@ -162,6 +176,7 @@ pub fn read(options: &[Opt], words: &[String]) -> Result<Option<Given>, String> 
                 return Err(unknown(word));
             }
             others.push(word.clone());
+            positions.push(given.len());
             continue;
         };
         let (name, text) = match body.split_once('=') {
@@ -207,7 +222,7 @@ pub fn read(options: &[Opt], words: &[String]) -> Result<Option<Given>, String> 
             given.push((*name, (*default).to_owned()));
         }
     }
-    Ok(Some(Given { options: given, written, words: others }))
+    Ok(Some(Given { options: given, written, words: others, positions }))
 }
 
 /// The lines of a command's help that list its options.

@@ -1,8 +1,9 @@
 //! `rusd check --endpoints`, asked about members that run. It passes with etcd as the members, too
 //! (`RUSD_IT_BINARY`).
 
+use super::command::rusd;
 use super::corruption::corrupt;
-use super::daemon::{Member, members, start};
+use super::daemon::{Member, members, single, start};
 use rusd::pb::etcdserverpb as rpc;
 use std::process::Command;
 
@@ -40,4 +41,21 @@ async fn all_members_are_found_by_one_and_what_is_wrong_is_said() {
 
     all[0].kill();
     assert_eq!(says(&all[0], &["verdict: unknown"]).await, Some(3));
+}
+
+#[tokio::test]
+async fn commands_explain_a_tls_mismatch() {
+    let mut secure = members(1, &["--auto-tls"]).remove(0);
+    let address = format!("127.0.0.1:{}", secure.client_port);
+    secure.more("--listen-client-urls", &format!("https://{address}"));
+    secure.start("");
+    secure.logged("ready to serve client requests").await;
+    let check = |endpoint: &str| rusd(["check", "--endpoints", endpoint], &[]);
+    check(&address).expect(3, "the port speaks TLS");
+    check(&format!("https://{address}")).expect(3, "--cacert");
+    let from = concat!("--from=", env!("CARGO_MANIFEST_DIR"), "/testdata/history-1");
+    let undo = ["history", "undo", from, "--at=latest", "b", "--endpoints", &address];
+    rusd(undo, &[]).expect(1, "the port speaks TLS");
+    let plain = single("").await;
+    check(&format!("https://127.0.0.1:{}", plain.client_port)).expect(3, "does not speak TLS");
 }

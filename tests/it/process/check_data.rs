@@ -2,6 +2,7 @@
 //! repaired by a start, damaged.
 
 use super::checkpoint::names;
+use super::command::rusd;
 use super::daemon::{Member, single, single_with};
 use std::fs;
 use std::os::unix::fs::FileExt as _;
@@ -59,10 +60,26 @@ async fn a_directory_is_checked_while_nobody_uses_it() {
     assert_check(&dir, 2, "verdict: damaged", "damaged  member/wal/");
 }
 
-#[test]
-fn what_is_no_directory_of_a_member_is_said() {
-    let tmp = tempfile::tempdir().unwrap();
-    assert_check(tmp.path(), 2, "verdict: damaged", "damaged  member/wal: wal: no log in ");
+#[tokio::test]
+async fn check_does_not_call_a_wrong_path_damaged() {
+    let mut member = single("").await;
+    member.kill();
+    let (dir, empty) = (member.data_dir(), tempfile::tempdir().unwrap());
+    let suggestion = format!("did you mean {}?", dir.canonicalize().unwrap().display());
+    let wrong_wal = format!("--wal-dir={}", empty.path().display());
+    for (path, flag, text) in [
+        (dir.join("typo"), "--", "No such file"),
+        (dir.join("member"), "--", &suggestion),
+        (dir.join("member/wal"), "--to=3.6", &suggestion),
+        (dir.parent().unwrap().to_owned(), "--", &suggestion),
+        (empty.path().to_owned(), "--", "not a data directory"),
+        (dir.clone(), &wrong_wal, "not a WAL directory"),
+        ("127.0.0.1:2379".into(), "--", "--endpoints"),
+    ] {
+        rusd(["check", flag, path.to_str().unwrap()], &[]).expect(3, text);
+    }
+    fs::remove_dir_all(dir.join("member/wal")).unwrap();
+    assert_check(&dir, 2, "verdict: damaged", "damaged  member/wal: wal: no log in ");
     let usage = Command::new(env!("CARGO_BIN_EXE_rusd")).arg("check-data").output().unwrap();
     assert_eq!(usage.status.code(), Some(3));
 }

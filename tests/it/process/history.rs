@@ -1,5 +1,6 @@
 //! `rusd history` beside a member. `scripts/judge.sh history` does it with etcd, and with a bucket.
 
+use super::command::rusd;
 use super::daemon::{Member, recorder, single};
 use bytes::Bytes;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
@@ -92,12 +93,48 @@ async fn undo_creates_what_is_gone_and_touches_nothing_else() {
     assert_eq!(
         undo("--prefix a/ --yes"),
         "created a/z\ncreated a/b\nleft out a/lock, which had a lease\n\
-         2 created, 1 still there, 1 left out for a lease.\n"
+         differs a/changed, which has another value now\n\
+         2 created, 0 still there, 1 left out for a lease.\n\
+         1 with another value NOT restored: --overwrite does it.\n"
     );
-    assert!(undo("--prefix a/ a/lock --yes").starts_with("created a/lock\n1 created, 3 still"));
+    assert!(undo("--prefix a/ a/lock --yes").starts_with("created a/lock\n"));
     shows(&recorder, "to 10,").await;
     let now = history(&recorder.data_dir(), "show --at latest");
     assert_eq!(now, "a/b second\na/changed new\na/lock \"\"\na/z first\n");
+}
+
+#[tokio::test]
+async fn undo_overwrites_on_request_and_fails_if_nothing_matches() {
+    let (member, recorder) = recorded().await;
+    member.put("a/b", "bad").await.unwrap();
+    shows(&recorder, "to 5,").await;
+    let (from, port) = (recorder.data_dir(), member.client_port);
+    let start = format!("history undo --from {} --endpoints 127.0.0.1:{port}", from.display());
+    let undo = |flags: &str| rusd(format!("{start} --revision 4 {flags}").split(' '), &[]);
+    undo("a/b --yes").expect(0, "differs a/b");
+    undo("a/b --overwrite").expect(0, "would overwrite a/b");
+    undo("a/ --yes").expect(1, "with --prefix before each, 3 would match");
+    undo("--prefix b/ --yes").expect(1, "none of these keys existed");
+    assert_eq!(member.status().await.header.unwrap().revision, 5);
+    undo("a/b a/typo --overwrite --yes").expect(0, "overwrote a/b").expect(0, "a/typo did not");
+    undo("--prefix a/ --overwrite --yes").expect(0, "0 overwritten, 3 still there");
+    shows(&recorder, "to 6,").await;
+    assert_eq!(history(&from, "show --at latest a/b"), "a/b second\n");
+}
+
+#[test]
+fn history_reports_how_it_reads_a_time_and_rejects_ambiguous_ones() {
+    let from = concat!("--from=", env!("CARGO_MANIFEST_DIR"), "/testdata/history-1");
+    let show =
+        |words: &[&str], zone| rusd([&["history", "show", from], words].concat(), &[("TZ", zone)]);
+    show(&["--since", "1798271051"], "UTC").expect(1, "write @1798271051 for the time");
+    show(&["--at", "1798271051250"], "UTC").expect(1, "write @1798271051.250 for the time");
+    show(&["--since", "rev:1798271051"], "UTC").expect(0, "--since is revision 1798271051");
+    show(&["--since", "@1798271051"], "JST-9")
+        .expect(0, "--since is 2026-12-26T16:44:11.000+09:00");
+    show(&["--since", "16:58", "UTC"], "JST-9").expect(1, "needs quotes");
+    show(&["--since", "16:58"], "Asia/Nowhere").expect(1, "the zone in TZ is unknown");
+    show(&["--at", "latest"], "Asia/Nowhere").expect(0, "revision 4");
 }
 
 #[tokio::test]

@@ -54,7 +54,7 @@ impl Upkeep {
                 (on.recorder.ready)();
             }
             if is_due(&newest) && self.may_try() {
-                self.try_base(on).await;
+                self.try_base(on).await?;
                 continue;
             }
             let next = SystemClock.now() + SURVEY_INTERVAL;
@@ -62,11 +62,17 @@ impl Upkeep {
         }
     }
 
+    /// Whether the recorder must exit. Before the first snapshot, a local error means that it is
+    /// set up wrongly, and a recorder that kept running would seem to protect the cluster.
+    pub fn is_fatal(&self, error: &Error) -> bool {
+        !self.has_told_ready && error.is_local()
+    }
+
     fn may_try(&self) -> bool {
         self.tried.is_none_or(|tried| SystemClock.now() - tried >= self.pause)
     }
 
-    async fn try_base(&mut self, on: &Following<'_>) {
+    async fn try_base(&mut self, on: &Following<'_>) -> Result<()> {
         // Beforehand, since the end of the connection breaks it off.
         self.tried = Some(SystemClock.now());
         self.pause = (self.pause * 2).clamp(RETRY_PAUSE.0, RETRY_PAUSE.1);
@@ -76,9 +82,11 @@ impl Upkeep {
                 on.recorder.doubted.update(|doubted| doubted.filter(|at| *at > revision));
                 self.pause = RETRY_PAUSE.0;
             }
+            Err(error) if self.is_fatal(&error) => return Err(error),
             Err(error) => tracing::warn!(%error, pause = ?self.pause, "failed to take a snapshot"),
         }
         self.tried = Some(SystemClock.now());
+        Ok(())
     }
 
     /// The revision of the new base.

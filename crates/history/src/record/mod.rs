@@ -10,6 +10,7 @@ mod snapshot_parts;
 use super::archive::{Archive, Stretch, StretchId};
 use super::format::{Block, Position};
 use super::member::{Access, Member, block_on};
+use super::target::scratch_file;
 use super::time_spec::millis;
 use super::{Error, Result};
 use backlog::{Backlog, Break};
@@ -39,8 +40,9 @@ pub struct Options {
 }
 
 /// Records until `stop` resolves; `ready` is called once a moment can be had back. Failures of the
-/// cluster and of the target are logged and waited out. Fails for unusable files of TLS, and if the
-/// last changes could not be written at the stop.
+/// cluster and of the target are logged and waited out. Fails for unusable TLS files, for an error
+/// of the local file system before the first snapshot, and if the last changes could not be
+/// written at the stop.
 pub fn run(
     archive: &Archive,
     options: &Options,
@@ -48,6 +50,9 @@ pub fn run(
     stop: impl Future<Output = ()>,
 ) -> Result<()> {
     options.access.dialer().map_err(Error::at("TLS"))?;
+    let scratch = archive.habits().scratch;
+    let name = format!("{}, the directory for temporary snapshots", scratch.display());
+    scratch_file(&scratch).map_err(Error::at(name))?;
     block_on(Recorder { archive, options, ready, doubted: Cell::new(None) }.run(stop))
 }
 
@@ -78,7 +83,14 @@ impl Recorder<'_> {
             };
             pause = (pause * 2).clamp(PAUSE.0, PAUSE.1);
             let warn = |error: &Error| tracing::warn!(endpoint, %error, "not recording");
-            let Ok(on) = begun.inspect_err(warn) else { continue };
+            let on = match begun {
+                Ok(on) => on,
+                Err(error) if upkeep.is_fatal(&error) => return Err(error),
+                Err(error) => {
+                    warn(&error);
+                    continue;
+                }
+            };
             let since = SystemClock.now();
             let ending = tokio::select! {
                 ending = on.run(&mut leases, upkeep.run(&on)) => ending,
@@ -92,6 +104,7 @@ impl Recorder<'_> {
             }
             let revision = on.backlog.borrow().end().revision;
             match ending {
+                Ending::Failed(error) if upkeep.is_fatal(&error) => return Err(error),
                 Ending::Failed(error) => warn(&error),
                 Ending::Broken(why) => broken = Some(Broken { stretch: on.stretch, revision, why }),
             }

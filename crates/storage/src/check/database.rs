@@ -115,7 +115,7 @@ pub(super) fn main(key: &[u8]) -> std::result::Result<i64, String> {
 type DatabaseParts<'a> = (Db<&'a File>, bbolt::Totals, BTreeMap<String, u64>, i64);
 
 /// The file as a whole, the numbers of its bucket `meta`, and its newest revision.
-fn read<'a>(
+pub(super) fn read<'a>(
     check: &mut Check<'_>,
     file: &'a File,
 ) -> std::result::Result<DatabaseParts<'a>, Unusable> {

@@ -6,9 +6,14 @@
 //! member has too; a log costs a few words for each 32 KiB.
 
 mod database;
+mod layout;
 mod rows;
+mod snapshot_file;
 #[cfg(test)]
 mod tests;
+
+pub use layout::require_data_dir;
+pub use snapshot_file::check_snapshot;
 
 use super::datadir::{LOCK_FILE, newest_engine};
 use super::engine::{Engine, EngineError};
@@ -97,6 +102,7 @@ impl Check<'_> {
 
 /// Checks a directory whose log is in `wal` (`member/wal` if it is not elsewhere).
 pub fn check(root: &Path, wal: Option<&Path>, report: &mut dyn Report) -> Result<Verdict> {
+    require_data_dir(root, wal)?;
     let mut check = Check { report, verdict: Verdict::Sound };
     let member = root.join("member");
     // One that another user has left does not stop a start; the other locks are taken below.
@@ -154,6 +160,11 @@ fn check_log(check: &mut Check<'_>, dir: &Path) -> Result<Option<Inspected>> {
         Err(WalError::Io { path, source }) => return Err(CheckError::Io { path, source }),
         Err(WalError::Corrupt { file, offset, reason }) => {
             check.find(Verdict::Damaged, &file, format!("damaged at offset {offset}: {reason}"));
+            return Ok(None);
+        }
+        Err(error @ WalError::Missing(_)) => {
+            let text = format!("{error}; if the member runs with --wal-dir, give that flag too");
+            check.find(Verdict::Damaged, dir, text);
             return Ok(None);
         }
         Err(error) => {

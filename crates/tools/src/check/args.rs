@@ -14,9 +14,12 @@ pub const UNCHECKED: i32 = 3;
 #[derive(FromArgs)]
 #[argh(
     help_triggers("-h", "--help", "help"),
-    note = "Exit codes for a data directory or a file: 0 sound, 1 repairable at the next start,
-2 damaged. With --to: 0 ready, 1 something must be done first. For a cluster (--endpoints):
-0 sound, 1 needs care soon, 2 needs care now. Always 3 if the check could not be done."
+    note = "Exit codes:
+  data directory   0 intact, 1 the next start repairs it, 2 damaged
+  snapshot file    0 intact, 1 has no checksum, 2 damaged
+  with --to        0 ready, 1 something must be done first, 2 the snapshot is damaged
+  --endpoints      0 healthy, 1 needs attention soon, 2 needs attention now
+  always           3 if the check could not be done"
 )]
 struct CheckArgs {
     /// check whether this version of etcd, such as 3.7, can start on the data
@@ -48,9 +51,13 @@ pub(crate) fn parse(words: &[String], env: &[(String, String)]) -> Result<CheckT
         Some(dir) if !connection.has_endpoints_flag() => {
             Ok(CheckTarget::Files { dir, wal_dir, to })
         }
-        None if connection.has_endpoints() && to.is_none() && wal_dir.is_none() => {
+        None if connection.names_a_cluster() && to.is_none() && wal_dir.is_none() => {
             connection.options().map(CheckTarget::Cluster)
         }
-        _ => Err(Stop::Refused("rusd check takes either a data dir or --endpoints\n".to_owned())),
+        _ => Err(Stop::Refused(
+            "Error: rusd check takes either a data dir, a snapshot file or --endpoints; --to and \
+             --wal-dir need a path\nSee rusd check --help\n"
+                .to_owned(),
+        )),
     }
 }

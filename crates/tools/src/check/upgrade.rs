@@ -5,15 +5,18 @@
 //! A line says `ok` or `first`, what was found, and what to do about it.
 
 use crate::check::args::UNCHECKED;
+use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::release::Release;
 use rusd_bbolt::Db;
 use rusd_cluster::members::{Member, Members, Subject, subject};
 use rusd_cluster::state::Cluster;
 use rusd_cluster::v2::Time;
 use rusd_cluster::version::{self, Version};
+use rusd_obs::progress::Bar;
 use rusd_pb::raftpb::Entry;
 use rusd_raft::driver::Change;
 use rusd_state::apply::{Payload, payload};
+use rusd_storage::check::{Finding, Report, Verdict, check_snapshot, require_data_dir};
 use rusd_storage::import::{self, ImportError};
 use rusd_storage::initial_state::Beginning;
 use rusd_storage::snap;
@@ -47,20 +50,56 @@ struct Stored {
     /// The version that has written the database, if it says so.
     storage: Option<Version>,
     database_bytes: u64,
+    /// A snapshot file that does not end in a checksum.
+    lacks_checksum: bool,
+}
+
+/// The findings of a snapshot's integrity check, and the progress bar of the whole command.
+struct Findings {
+    problems: Vec<Finding>,
+    bar: Bar,
+}
+
+impl Report for Findings {
+    fn finding(&mut self, finding: Finding) {
+        self.problems.extend((finding.verdict != Verdict::Sound).then_some(finding));
+    }
+
+    fn progress(&mut self, part: &str, done: u64, total: u64) {
+        self.bar.show(SystemClock.now(), &format!("checking the {part}"), done, total);
+    }
 }
 
 /// Checks a data directory or a snapshot file, prints what has to be done first; the exit code.
 pub fn run(path: &Path, wal: Option<&Path>, to: &Release) -> i32 {
-    let stored = if path.is_dir() { of_directory(path, wal) } else { of_file(path) };
-    let (lines, code) = match (stored, Version::parse(to.name())) {
-        (Ok(stored), Some(to)) => report(&stored, to),
-        (Err(error), _) => (vec![format!("verdict: unknown: {error}")], UNCHECKED),
-        (_, None) => unreachable!("three numbers"),
+    let to = Version::parse(to.name()).expect("a release has three numbers");
+    let mut findings = Findings { problems: Vec::new(), bar: Bar::new(SystemClock.now()) };
+    let checked = match path.is_file() {
+        true => check_file(path, to, &mut findings),
+        false => of_directory(path, wal, &mut findings).map(|stored| report(&stored, to)),
     };
+    findings.bar.clear();
+    let (lines, code) =
+        checked.unwrap_or_else(|error| (vec![format!("verdict: unknown: {error}")], UNCHECKED));
     // Who does not read on has the exit code.
     let _ = stdout()
         .write_all(lines.iter().map(|line| format!("{line}\n")).collect::<String>().as_bytes());
     code
+}
+
+fn check_file(
+    path: &Path,
+    to: Version,
+    findings: &mut Findings,
+) -> Result<(Vec<String>, i32), String> {
+    let verdict = check_snapshot(path, findings).map_err(|error| error.to_string())?;
+    if verdict == Verdict::Damaged {
+        let damage = findings.problems.iter().filter(|it| it.verdict == Verdict::Damaged);
+        let lines = damage.map(|it| format!("damaged  {}: {}", path.display(), it.text));
+        return Ok((lines.chain(["verdict: damaged".to_owned()]).collect(), 2));
+    }
+    let lacks_checksum = verdict == Verdict::Repairable;
+    Ok(report(&Stored { lacks_checksum, ..of_file(path)? }, to))
 }
 
 fn report(stored: &Stored, to: Version) -> (Vec<String>, i32) {
@@ -100,6 +139,10 @@ fn way(stored: &Stored, to: Version) -> String {
 /// What is in the way, and what to do about it.
 fn obstacles(stored: &Stored, to: Version) -> Vec<(String, String)> {
     let mut found = Vec::new();
+    if stored.lacks_checksum {
+        let first = "restore it with --skip-hash-check if it is a copy of member/snap/db";
+        found.push(("the file has no checksum".to_owned(), first.to_owned()));
+    }
     found.extend(newer_data(stored, to));
     // Those before read the members from the `.snap` files, and take the v2 API as it is.
     if to >= FROM_THE_DATABASE {
@@ -192,10 +235,15 @@ fn of_database(file: &File) -> Result<Stored, ImportError> {
     })
 }
 
-fn of_directory(root: &Path, wal: Option<&Path>) -> Result<Stored, String> {
+fn of_directory(
+    root: &Path,
+    wal: Option<&Path>,
+    report: &mut dyn Report,
+) -> Result<Stored, String> {
+    require_data_dir(root, wal).map_err(|error| error.to_string())?;
     let member = root.join("member");
     let wal = wal.map_or_else(|| member.join("wal"), Path::to_owned);
-    let log = match inspect(&wal, &mut |_, _| {}) {
+    let log = match inspect(&wal, &mut |done, total| report.progress("log", done, total)) {
         Err(WalError::Locked(path)) => return Err(format!("{} is in use", path.display())),
         log => log.map_err(|error| error.to_string())?,
     };
@@ -218,6 +266,7 @@ fn of_directory(root: &Path, wal: Option<&Path>) -> Result<Stored, String> {
     let mut stored = Stored { members: cluster.members().clone(), ..stored };
     let mut visit = |entry: Entry| {
         let index = entry.index;
+        report.progress("entries", index - begin, log.bounds.1 - begin);
         take(&mut stored, &mut cluster, &entry);
         if index <= reached {
             stored.members = cluster.members().clone();

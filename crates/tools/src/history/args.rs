@@ -1,86 +1,93 @@
-//! The words behind `history`. Those for the cluster are etcdctl's, with its variables.
+//! The command lines of `rusd history`.
 
+use super::point_flags::PointFlags;
 use crate::etcdctl_flags;
 use crate::pflag::{self, Given, Kind, Opt, Stop};
 use bytes::Bytes;
 use jiff::ZonedDateTime;
 use jiff::tz::TimeZone;
+use rusd_base::{govalue, units};
 use rusd_history::keys::Keys;
 use rusd_history::show::Question;
-use rusd_history::time_spec::{self, View, When};
+use rusd_history::time_spec::{View, When};
 use rusd_history::{record, save, show, undo};
 use std::time::Duration;
 
-/// Unless less is kept.
+/// The default of `--snapshot-every`, unless `--keep` is shorter.
 const SNAPSHOT_EVERY: Duration = Duration::from_secs(24 * 3600);
-/// Least and most time between two pieces.
+/// The bounds of `--interval`.
 const INTERVAL: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(3600));
 
 const READING: &[Opt] = &[
-    Opt("at", Kind::Text, "", "the moment: '2026-12-20 03:12:05', '03:12 UTC', '10m ago', latest"),
-    Opt("before-delete", Kind::Text, "", "the moment before this key was last deleted"),
-    Opt("branch", Kind::Uint, "0", "only this branch, of those that show lists"),
-    Opt("from", Kind::Text, "", "the history: a folder, or s3://BUCKET/PATH"),
+    Opt("at", Kind::Text, "", "point in time: '2026-12-20 03:12', '03:12 UTC', '10m ago', latest"),
+    Opt("before-delete", Kind::Text, "", "select the revision before this key's last deletion"),
+    Opt("branch", Kind::Uint, "0", "use only this branch; 'show' lists the branches"),
+    Opt("from", Kind::Text, "", "history to read: a directory, or s3://BUCKET/PATH"),
     Opt("hex", Kind::Bool, "false", "keys and prefixes are given in hexadecimal"),
-    Opt("revision", Kind::Int, "0", "the moment, as a revision"),
-    Opt("write-out", Kind::Text, "simple", "simple or json; -w for short"),
-    Opt("zone", Kind::Text, "", "zone of times, such as UTC or Asia/Tokyo (default: the local)"),
+    Opt("revision", Kind::Int, "0", "select this revision"),
+    Opt("write-out", Kind::Text, "simple", "output format, simple or json; -w for short"),
+    Opt("zone", Kind::Text, "", "time zone, such as UTC or Asia/Tokyo (default: local)"),
 ];
-const PREFIX: Opt = Opt("prefix", Kind::Text, "", "all keys that begin so; may be given again");
+const PREFIX: Opt = Opt("prefix", Kind::Text, "", "select all keys with this prefix; repeatable");
 const RECORD: &[Opt] = &[
-    Opt("interval", Kind::Text, "", "how often changes are written (default 1s, to a bucket 5s)"),
-    Opt("keep", Kind::Text, "7d", "how far back every moment stays"),
+    Opt("interval", Kind::Text, "", "how often changes are written (default 1s, 5s for a bucket)"),
+    Opt("keep", Kind::Text, "7d", "how long the history is retained"),
     Opt("snapshot-every", Kind::Text, "", "time between snapshots (default 1d, at most --keep)"),
-    Opt("to", Kind::Text, "", "the history: a folder, or s3://BUCKET/PATH"),
+    Opt("to", Kind::Text, "", "history to write: a directory, or s3://BUCKET/PATH"),
 ];
-const SAVE: &[Opt] = &[Opt("history", Kind::Bool, "false", "with the revisions before the moment")];
+const SAVE: &[Opt] = &[Opt("history", Kind::Bool, "false", "include earlier revisions")];
 const SHOW: &[Opt] = &[
     PREFIX,
-    Opt("diff", Kind::Bool, "false", "what differs between --since and --until"),
-    Opt("keys-only", Kind::Bool, "false", "no values"),
-    Opt("print-value-only", Kind::Bool, "false", "the bytes of the value at a moment, as they are"),
-    Opt("since", Kind::Text, "", "changes from this time or revision on"),
-    Opt("until", Kind::Text, "", "changes up to this time or revision"),
-    Opt("verify", Kind::Bool, "false", "read every file, and name those that are damaged"),
+    Opt("diff", Kind::Bool, "false", "print the keys that differ between --since and --until"),
+    Opt("keys-only", Kind::Bool, "false", "omit values"),
+    Opt("print-value-only", Kind::Bool, "false", "print only the raw value; needs --at or similar"),
+    Opt("since", Kind::Text, "", "list changes from this time or revision"),
+    Opt("until", Kind::Text, "", "list changes up to this time or revision"),
+    Opt("verify", Kind::Bool, "false", "check every file for corruption"),
 ];
 const UNDO: &[Opt] = &[
     PREFIX,
-    Opt("other-cluster", Kind::Bool, "false", "write to a cluster that was not the recorded one"),
-    Opt("yes", Kind::Bool, "false", "do it; without this, only say what would be done"),
+    Opt("other-cluster", Kind::Bool, "false", "allow a cluster other than the recorded one"),
+    Opt("overwrite", Kind::Bool, "false", "also restore keys that have another value now"),
+    Opt("yes", Kind::Bool, "false", "write the keys; without this flag it is a dry run"),
 ];
 
 const COMMANDS: &[Subcommand] = &[
     Subcommand {
         name: "record",
         words: "--to TARGET",
-        short: "keep a snapshot of a cluster and every change since",
-        options: &[etcdctl_flags::CONNECTION, RECORD],
+        short: "Record snapshots of a cluster and every change between them",
+        options: &[RECORD],
+        connects: true,
         build: Line::record,
     },
     Subcommand {
         name: "save",
         words: "--from TARGET --at TIME FILE",
-        short: "write a snapshot file of any recorded moment",
+        short: "Write a snapshot file of any recorded revision",
         options: &[READING, SAVE],
+        connects: false,
         build: Line::save,
     },
     Subcommand {
         name: "show",
-        words: "--from TARGET [KEY…]",
-        short: "tell what is recorded, what happened to keys, or what they were at a moment",
+        words: "--from TARGET [KEY...]",
+        short: "List what is recorded, the changes to keys, or their values at a point in time",
         options: &[READING, SHOW],
+        connects: false,
         build: Line::show,
     },
     Subcommand {
         name: "undo",
-        words: "--from TARGET --at TIME [--prefix PREFIX]… [KEY…]",
-        short: "create again the keys that were there at a moment and are deleted now",
-        options: &[etcdctl_flags::CONNECTION, READING, UNDO],
+        words: "--from TARGET --at TIME [--prefix PREFIX]... [KEY...]",
+        short: "Restore deleted or overwritten keys in a running cluster",
+        options: &[READING, UNDO],
+        connects: true,
         build: Line::undo,
     },
 ];
 
-/// What is to be done, and with which folder or bucket.
+/// A parsed command, and the directory or bucket that holds the history.
 #[derive(Debug)]
 pub struct History {
     pub target: String,
@@ -100,15 +107,22 @@ struct Subcommand {
     words: &'static str,
     short: &'static str,
     options: &'static [&'static [Opt]],
+    /// Whether it calls a cluster. The others accept the connection flags and ignore them.
+    connects: bool,
     build: fn(&Line) -> Result<History, String>,
 }
 
-/// Reads the words behind `history`; times without a day or a zone have those of `now`.
+/// Parses the arguments after `history`. Incomplete times are relative to `now`, and in its zone.
 pub fn history(
     words: &[String],
     env: &[(String, String)],
     now: ZonedDateTime,
 ) -> Result<History, Stop> {
+    if let [help, name] = words
+        && help == "help"
+    {
+        return history(&[name.clone(), "--help".to_owned()], env, now);
+    }
     let first = words.first().map_or("help", String::as_str);
     let Some(command) = COMMANDS.iter().find(|command| command.name == first) else {
         let rows = COMMANDS.iter().map(|it| format!("  {:8}{}\n", it.name, it.short));
@@ -123,12 +137,18 @@ pub fn history(
     };
     let Subcommand { name, short, .. } = command;
     let options = command.options.concat();
+    let env = if command.connects { env } else { &[] };
     let refused = |why| Stop::Refused(format!("Error: {why}\nSee rusd history {name} --help\n"));
     let Some(given) = etcdctl_flags::read(&options, &words[1..], env).map_err(refused)? else {
         let (words, flags) = (command.words, pflag::flag_rows(&options, name));
         let usage = format!("Usage:\n  rusd history {name} {words} [flags]");
-        return Err(Stop::Help(format!("{short}\n\n{usage}\n\nFlags:\n{flags}")));
+        let mut help = format!("{short}\n\n{usage}\n\nFlags:\n{flags}");
+        if command.connects {
+            help = format!("{help}\n{}", etcdctl_flags::help());
+        }
+        return Err(Stop::Help(help));
     };
+    reject_misplaced_values(&options, &given).map_err(refused)?;
     let now = match given.text("zone") {
         "" => now,
         zone => now.with_time_zone(TimeZone::get(zone).map_err(|why| refused(why.to_string()))?),
@@ -136,6 +156,33 @@ pub fn history(
     (command.build)(&Line { given, now }).map_err(refused)
 }
 
+/// Rejects `--yes false`, where `false` would be a key, and `KEY --prefix --yes`, which is
+/// etcdctl's order and would make `--yes` the prefix.
+fn reject_misplaced_values(options: &[Opt], given: &Given) -> Result<(), String> {
+    let is_boolean = |word: &&String| {
+        (word.len() > 1 && govalue::boolean(word).is_some()) || ["yes", "no"].contains(&&word[..])
+    };
+    let is_flag = |value: &&str| {
+        let name = value.strip_prefix("--").and_then(|flag| flag.split('=').next());
+        options.iter().chain(etcdctl_flags::CONNECTION).any(|option| Some(option.0) == name)
+    };
+    for Opt(name, kind, ..) in options {
+        if *kind == Kind::Bool
+            && let Some(word) = given.words_after(name).0.first().filter(is_boolean)
+        {
+            return Err(format!(
+                "'--{name} {word}' is ambiguous: write --{name}=true or --{name}=false, or put a \
+                 key called {word} last, after --"
+            ));
+        }
+        if let Some(flag) = given.each(name).find(is_flag) {
+            return Err(format!("--{name} needs a value, and {flag} is a flag"));
+        }
+    }
+    Ok(())
+}
+
+/// A command line whose flags are known, and whose values are yet to be checked.
 struct Line {
     given: Given,
     now: ZonedDateTime,
@@ -144,13 +191,13 @@ struct Line {
 impl Line {
     fn record(&self) -> Result<History, String> {
         if let Some(word) = self.given.words().first() {
-            return Err(format!("{word:?} is no flag"));
+            return Err(format!("unexpected argument {word:?}"));
         }
         let keep =
-            time_spec::duration(self.given.text("keep")).map_err(|why| format!("--keep: {why}"))?;
-        let every = self.value("snapshot-every", time_spec::duration)?;
+            units::duration(self.given.text("keep")).map_err(|why| format!("--keep: {why}"))?;
+        let every = self.value("snapshot-every", units::duration)?;
         let snapshot_every = every.unwrap_or(SNAPSHOT_EVERY.min(keep));
-        let interval = self.value("interval", time_spec::duration)?;
+        let interval = self.value("interval", units::duration)?;
         if interval.is_some_and(|interval| !(INTERVAL.0..=INTERVAL.1).contains(&interval)) {
             return Err(format!("--interval is from {:?} to {:?}", INTERVAL.0, INTERVAL.1));
         }
@@ -164,11 +211,12 @@ impl Line {
     }
 
     fn save(&self) -> Result<History, String> {
+        let when = self.needed_moment()?;
         let [file] = self.given.words() else {
             return Err("name one file to write; a time with a space needs quotes".to_owned());
         };
         let options = save::Options {
-            when: self.needed_moment()?,
+            when,
             view: self.view(),
             with_history: self.given.is_on("history"),
             file: file.into(),
@@ -178,17 +226,11 @@ impl Line {
     }
 
     fn show(&self) -> Result<History, String> {
-        let (keys, since, until) = (self.keys()?, self.time("since")?, self.time("until")?);
+        let (keys, (since, until)) = (self.keys()?, self.points().range()?);
         let [diff, raw, verify, keys_only] =
             ["diff", "print-value-only", "verify", "keys-only"].map(|name| self.given.is_on(name));
         let has_span = since.is_some() || until.is_some() || diff;
         let until = until.unwrap_or(When::Latest);
-        if let (Some(When::Time(first)), When::Time(last))
-        | (Some(When::Revision(first)), When::Revision(last)) = (&since, &until)
-            && first > last
-        {
-            return Err("--since is after --until".to_owned());
-        }
         let question = match self.moment()? {
             None if raw => return Err("--print-value-only needs a moment, such as --at".into()),
             None if keys.is_empty() && !has_span => Question::Overview { verify },
@@ -213,6 +255,7 @@ impl Line {
             when: self.needed_moment()?,
             view: self.view(),
             yes: self.given.is_on("yes"),
+            overwrite: self.given.is_on("overwrite"),
             other_cluster: self.given.is_on("other-cluster"),
             is_json: self.is_json()?,
         };
@@ -224,7 +267,7 @@ impl Line {
 
     fn with_target(&self, flag: &str, verb: Verb) -> Result<History, String> {
         match self.given.text(flag) {
-            "" => Err(format!("--{flag} is needed: a folder, or s3://BUCKET/PATH")),
+            "" => Err(format!("--{flag} is needed: a directory, or s3://BUCKET/PATH")),
             target => Ok(History { target: target.to_owned(), verb }),
         }
     }
@@ -237,26 +280,18 @@ impl Line {
         let revision =
             self.value("revision", |_| Ok(When::Revision(self.given.int("revision"))))?;
         let deletion = self.value("before-delete", |key| self.key(key).map(When::BeforeDelete))?;
-        let mut named = [self.time("at")?, revision, deletion].into_iter().flatten();
+        let mut named = [self.points().get("at")?, revision, deletion].into_iter().flatten();
         match (named.next(), named.next()) {
             (only, None) => Ok(only),
             _ => Err("only one of --at, --revision and --before-delete may be given".to_owned()),
         }
     }
 
-    fn time(&self, flag: &str) -> Result<Option<When>, String> {
-        self.value(flag, |text| {
-            // The rest of it would be taken for a key, and another moment be meant.
-            let goes_on =
-                |word: &&String| When::parse(&format!("{text} {word}"), &self.now).is_ok();
-            match self.given.words().iter().filter(|word| word.contains(':')).find(goes_on) {
-                Some(word) => Err(format!("'{text} {word}' needs quotes")),
-                None => When::parse(text, &self.now),
-            }
-        })
+    fn points(&self) -> PointFlags<'_> {
+        PointFlags { given: &self.given, now: &self.now }
     }
 
-    /// What a flag says, if it is given.
+    /// The parsed value of a flag, if it is given.
     fn value<T>(
         &self,
         flag: &str,
@@ -322,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn history_rejects_invalid_options() {
         for (line, why) in [
             ("replay", "unknown command"),
             ("record", "--to is needed"),
@@ -337,9 +372,43 @@ mod tests {
             ("show --from h --hex 6", "not hexadecimal"),
             ("undo --from h --at latest", "name keys"),
             ("undo --from h --at 2026-12-20 03:12:05 --prefix a", "needs quotes"),
+            ("undo --from h --prefix a --at 16:58:28 UTC --yes", "'16:58:28 UTC' needs quotes"),
+            ("undo --from h --prefix a --at=16:58 --yes UTC", "needs quotes"),
+            ("undo --from h --at 16:58 +09:00 a", "'16:58 +09:00' needs quotes"),
+            ("undo --from h --at 4:58 pm a", "needs quotes"),
+            ("undo --from h --at 16:58 Asia/Tokio a", "needs quotes"),
+            ("undo --from h --at 10 minutes ago a", "'10 minutes ago' needs quotes"),
+            ("undo --from h --at 1658 UTC a", "needs quotes"),
+            ("undo --from h --at yesterday 25:54 a", "needs quotes"),
+            ("show --from h --since Sat Dec 26 13:21:18 UTC 2026", "UTC 2026' needs quotes"),
+            ("undo --from h --at 16:58 a UTC", "'16:58 UTC' needs quotes"),
+            ("undo --from h --at 03/04/2026 a", "day and month is ambiguous"),
+            ("save --from h --at 16:58 UTC", "needs quotes"),
+            ("show --from h --at 16:58 --at 17:58", "more than once"),
+            ("undo --from h --at latest --yes false", "is ambiguous"),
+            ("undo --from h --at latest a --prefix --yes", "--prefix needs a value"),
+            ("undo --from h --at latest a -d example.com", "--discovery-srv is not supported"),
+            ("record --to h --keep 1M", "ambiguous"),
         ] {
             let Err(Stop::Refused(text)) = read(line) else { panic!("{line}") };
             assert!(text.contains(why), "{line}: {text}");
+        }
+    }
+
+    #[test]
+    fn history_accepts_keys_beside_times() {
+        for line in [
+            "show --from h --at 16:58 key other/key 42",
+            "show --from h UTC --at 16:58",
+            "show --from h --at now-5m key",
+            "show --from h --at 16:58 -- UTC",
+            "show --from h --revision 7 UTC",
+            "show --from h --at 2026-12-20T03:12:05Z cat 12:30",
+            "show --from h --since 1h --endpoints a:1 --keepalive-time 3s --debug",
+            // At midnight, the first is today's and the second would be yesterday's.
+            "show --from h --since 00:00 --until 01:00",
+        ] {
+            assert!(read(line).is_ok(), "{line}: {:?}", read(line));
         }
     }
 }

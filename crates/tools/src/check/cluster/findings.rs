@@ -83,14 +83,25 @@ fn name(seen: &Seen) -> String {
 }
 
 fn standing(seen: &Seen, status: &rpc::StatusResponse, committed: u64) -> Option<Finding> {
-    let (name, version) = (name(seen), &status.version);
+    let (name, server) = (name(seen), server(seen, &status.version));
     let lag = committed.saturating_sub(status.raft_applied_index);
     if lag > LAG_ENTRIES_MAX {
         let next = "Look at its disk, its processors and its way to the leader";
         return Some((Urgency::Soon, format!("{name} lags by {lag} entries. {next}")));
     }
     let role = if status.leader == seen.listed.id { "leads" } else { "follows" };
-    (status.leader != 0).then(|| (Urgency::Fine, format!("{name} {role}, as etcd {version}")))
+    (status.leader != 0).then(|| (Urgency::Fine, format!("{name} {role}, and {server}")))
+}
+
+/// Names the member's program. Only its metrics tell rusd from the etcd that it emulates.
+fn server(seen: &Seen, version: &str) -> String {
+    match &seen.page {
+        Ok(page) if page.series.keys().any(|series| series.starts_with("rusd_")) => {
+            format!("is rusd, as etcd {version}")
+        }
+        Ok(_) => format!("is etcd {version}"),
+        Err(_) => format!("reports version {version}; without metrics its program is unknown"),
+    }
 }
 
 fn learner(seen: &Seen, committed: u64) -> Option<Finding> {
@@ -249,6 +260,18 @@ mod tests {
 
     fn measure(seen: &mut Seen, series: &str, value: f64) {
         seen.page.as_mut().unwrap().series.insert(series.to_owned(), value);
+    }
+
+    #[test]
+    fn findings_tell_rusd_from_etcd() {
+        let mut survey = sound();
+        measure(&mut survey.members[0], "rusd_disk_full", 0.0);
+        survey.members[2].page = Err("404".into());
+        let lines = of(&survey);
+        for start in ["m1 leads, and is rusd", "m2 follows, and is etcd", "m3 follows, and reports"]
+        {
+            assert!(lines.iter().any(|(_, text)| text.starts_with(start)), "{lines:?}");
+        }
     }
 
     #[test]

@@ -7,6 +7,7 @@ use rusd_client::{Client, ConnectOptions};
 use rusd_pb::etcdserverpb as rpc;
 use rusd_transport::tls::{Connector, TlsInfo};
 use rusd_transport::web::{Question, Web};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -62,8 +63,9 @@ struct Asker<'a> {
     tls: TlsInfo,
 }
 
-/// An error if no endpoint says who the members are.
-pub async fn take(access: &ConnectOptions) -> Result<Survey, String> {
+/// Surveys all members, and counts them in `progress` as (done, total). Fails if no endpoint
+/// returns the member list.
+pub async fn take(access: &ConnectOptions, progress: &Cell<(u64, u64)>) -> Result<Survey, String> {
     let tls = access.tls();
     tls.client_config(&[]).map_err(|error| error.to_string())?;
     let asker = Asker { access, tls };
@@ -86,9 +88,13 @@ pub async fn take(access: &ConnectOptions) -> Result<Survey, String> {
         strangers: strangers.into_iter().map(|one| one.url).collect(),
         ..Survey::default()
     };
-    let asking = list.members.into_iter().zip(all);
-    survey.members =
-        join_all(asking.map(|(listed, one)| asker.ask(listed, one, survey.revision))).await;
+    progress.set((0, all.len() as u64));
+    let inspect = async |(listed, one)| {
+        let seen = asker.ask(listed, one, survey.revision).await;
+        progress.update(|(done, total)| (done + 1, total));
+        seen
+    };
+    survey.members = join_all(list.members.into_iter().zip(all).map(&inspect)).await;
     let theirs = join_all(survey.members.iter().map(|seen| asker.expiries(seen))).await;
     let own =
         asker.tls.expiries().into_iter().map(|(file, end)| (format!("in {}", file.display()), end));
@@ -115,7 +121,12 @@ impl Asker<'_> {
         let client = Client::connect(self.access, &[endpoint.to_owned()]);
         let client = client.map_err(|error| error.to_string())?;
         let url = client.members().urls().concat();
-        let status = client.status().await.map_err(|error| format!("{url}: {error}"))?;
+        let status = match client.status().await {
+            Ok(status) => status,
+            Err(error) => {
+                return Err(format!("{url}: {}", self.access.explain(&url, &error).await));
+            }
+        };
         Ok(Reached {
             client,
             url,
