@@ -18,6 +18,7 @@ from typing import Any
 
 import archives
 import licences
+import system_files
 from archives import File, symlink
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -97,6 +98,8 @@ def deb_files(programs: dict[str, bytes], pages: list[File]) -> list[File]:
         *(File(f"usr/bin/{name}", data, 0o755) for name, data in programs.items()),
         symlink("usr/bin/rusd", "etcd"),
         File("usr/lib/systemd/system/etcd.service", (here / "etcd.service").read_bytes()),
+        # For postinst, which explains why.
+        File("usr/share/rusd/etcd.service", (here / "etcd.service").read_bytes()),
         File("usr/share/rusd/default", (here / "default").read_bytes()),
         *(File(f"usr/share/doc/rusd/{page.path}", page.content) for page in pages),
     ]
@@ -127,8 +130,13 @@ def image_files(programs: dict[str, bytes], pages: list[File]) -> list[File]:
         # Engines write their own over it, but not all.
         File("etc/hosts", b"127.0.0.1 localhost\n::1 localhost\n"),
         File("etc/nsswitch.conf", b"hosts: files dns\n"),
+        system_files.ca_bundle(),
+        *system_files.time_zones(),
         archives.folder("tmp", 0o1777),
-        archives.folder("var/lib/etcd", 0o700),
+        archives.folder("var/tmp", 0o1777),
+        # Another user must be able to reach a volume below it.
+        archives.folder("var/lib/etcd"),
+        archives.folder("var/etcd"),
     ]
 
 
@@ -163,7 +171,8 @@ def main() -> None:
 
     def settings(minor: str) -> dict[str, Any]:
         return {
-            "Env": ["PATH=/usr/local/bin:/usr/bin:/bin", f"RUSD_ETCD_VERSION={minor}"],
+            # The variable of the lowest precedence, so that either one overrides it.
+            "Env": ["PATH=/usr/local/bin:/usr/bin:/bin", f"ETCD_ETCD_VERSION={minor}"],
             "Cmd": ["/usr/local/bin/etcd"],
             "WorkingDir": "/var/lib/etcd",
             "ExposedPorts": {"2379/tcp": {}, "2380/tcp": {}},

@@ -83,9 +83,19 @@ def c_library() -> Part:
     return "the GNU C Library", "LGPL-2.1-or-later", [note, *(place.read_text().strip() for place in found)]
 
 
+def system_data() -> Iterator[Part]:
+    """The trusted roots and the time zones in the image."""
+    for package in ("ca-certificates", "tzdata"):
+        folder = Path("/usr/share/doc") / package
+        found = texts(folder.glob("*"))
+        if not found:
+            sys.exit(f"licences: there is none in {folder}")
+        yield f"{package}, in the image", "", found
+
+
 def gather(root: Path, target: str, programs: Iterable[str]) -> str:
     """The text, from crates, modules and the C library."""
-    parts = [*crates(root, target), c_library(), *modules(root / "e2e", programs)]
+    parts = [*crates(root, target), c_library(), *system_data(), *modules(root / "e2e", programs)]
     owners: dict[str, list[str]] = {}
     first: dict[str, str] = {}
     for name, _, found in parts:

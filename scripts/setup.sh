@@ -41,7 +41,10 @@ want make make
 want cc gcc libc6-dev
 want curl curl ca-certificates
 if [[ $verb != run ]]; then has_go || packages+=(golang-go); fi
-if [[ $verb == packages ]]; then want python3 python3; fi
+if [[ $verb == packages ]]; then
+  want python3 python3
+  [[ -e /usr/share/zoneinfo/Asia/Tokyo ]] || packages+=(tzdata)
+fi
 if [[ $verb == lint || $verb == verify ]]; then
   python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
 fi

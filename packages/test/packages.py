@@ -6,12 +6,14 @@ packages.py [TEST…]   all tests, or these
 """
 
 import json
+import os
 import shutil
 import subprocess
 import sys
 import tarfile
 import tempfile
 from pathlib import Path
+from typing import Any
 
 import places
 from machine import HERE, IDLE, Machine, expect
@@ -86,17 +88,22 @@ def tar_on_debian11() -> str:
     return from_shell(places.debian11())
 
 
+def unpack_image(work: Path) -> tuple[Path, dict[str, Any]]:
+    """Unpacks the container image as an engine does, and returns its root and its settings."""
+    archive, root = work / "image", work / "root"
+    with tarfile.open(built("rusd-*-image.tar")) as image:
+        image.extractall(archive, filter="fully_trusted")
+    manifest = json.loads((archive / "manifest.json").read_text())[0]
+    for layer in manifest["Layers"]:
+        with tarfile.open(archive / layer) as files:
+            files.extractall(root, filter="fully_trusted")
+    return root, json.loads((archive / manifest["Config"]).read_text())["config"]
+
+
 def image_as_first_process() -> str:
-    """The container image, unpacked as an engine does, its command the first process."""
+    """The container image, its command the first process."""
     with tempfile.TemporaryDirectory() as work:
-        archive, root = Path(work) / "image", Path(work) / "root"
-        with tarfile.open(built("rusd-*-image.tar")) as image:
-            image.extractall(archive, filter="fully_trusted")
-        told = json.loads((archive / "manifest.json").read_text())[0]
-        settings = json.loads((archive / told["Config"]).read_text())["config"]
-        for layer in told["Layers"]:
-            with tarfile.open(archive / layer) as files:
-                files.extractall(root, filter="fully_trusted")
+        root, settings = unpack_image(Path(work))
         data, left = root / "var/lib/etcd", Path(work) / "left"
         shutil.copy(places.etcd(), root / "real-etcd")
 
@@ -128,6 +135,53 @@ def image_as_first_process() -> str:
         expect(serve("/real-etcd", "key"), "key\nvalue\n", " 3.5.17,")
         expect(serve("/real-etcd", "since", "etcd") + serve(program, "since"), "since\netcd\n")
     return "serves as the first process, ends with 0 at SIGTERM, and etcd finds the data"
+
+
+def recorder_in_image() -> str:
+    """The recorder in the image, as a user other than root, with a volume below /var/lib/etcd."""
+    nobody, history = 65534, "/var/lib/etcd/history"
+    with tempfile.TemporaryDirectory() as work:
+        root, settings = unpack_image(Path(work))
+        volume = root / history.lstrip("/")
+        volume.mkdir()
+        os.chown(volume, nobody, nobody)
+        roots = (root / "etc/ssl/certs/ca-certificates.crt").read_text().count("BEGIN CERTIFICATE")
+        assert roots > 50, f"{roots} trusted roots"
+        assert (root / "var/tmp").stat().st_mode & 0o7777 == 0o1777
+        with Machine(root, command=[*settings["Env"], settings["Cmd"][0], "--data-dir=/var/lib/etcd/data"]) as machine:
+
+            def as_nobody(program: str, *words: str) -> list[str]:
+                return machine.inside(f"--setuid={nobody}", f"--setgid={nobody}", f"/usr/local/bin/{program}", *words)
+
+            def output(program: str, *words: str) -> str:
+                env = {"PATH": os.environ["PATH"], "TZ": "Asia/Tokyo"}
+                done = subprocess.run(as_nobody(program, *words), check=False, capture_output=True, text=True, env=env)
+                return done.stdout + done.stderr
+
+            # It ends with the machine.
+            record = as_nobody("rusd", "history", "record", "--to", history)
+            recorder = subprocess.Popen(record, stdout=machine.log, stderr=machine.log)
+            machine.wait("put", lambda: "OK" in output("etcdctl", "put", "key", "value"))
+            show = ("history", "show", "--from", history, "--at", "latest")
+            machine.wait("recorded key", lambda: "key value" in output("rusd", *show))
+            expect(output("rusd", *show), "+09:00")
+        recorder.wait(30)
+    return "records as another user, and has time zones, trusted roots and /var/tmp"
+
+
+def dpkg_over_debian12() -> str:
+    """`dpkg -i` over Debian 12's etcd-server, which dpkg removes only after it has unpacked rusd."""
+    with Machine(places.debian12(), files={"root/rusd.deb": built("rusd_*.deb")}) as machine:
+        machine.booted()
+        machine.run("apt-get install -qy etcd-server etcd-client; etcdctl put by etcd")
+        machine.run("dpkg -i rusd.deb")
+        state = "systemctl show etcd -p Description -p ActiveState -p UnitFileState"
+        expect(machine.run(state), "Description=rusd", "ActiveState=active", "UnitFileState=enabled")
+        expect(machine.run("etcdctl get by"), "by\netcd\n")
+        machine.run("dpkg --purge etcd-server; echo ETCD_ETCD_VERSION=3.5.24 >>/etc/default/etcd; dpkg -i rusd.deb")
+        expect(machine.run("etcdctl get by; etcdctl endpoint status"), "by\netcd\n", " 3.5.24,")
+        machine.run("dpkg --remove rusd; test ! -e /usr/lib/systemd/system/etcd.service")
+    return "keeps the service, enabled and running on etcd 3.4's data"
 
 
 def deb_over_etcd_server() -> str:
@@ -173,7 +227,14 @@ def deb_over_etcd_server() -> str:
     return "takes over data and settings, survives SIGKILL and a purge of etcd-server, gives both back"
 
 
-ALL = (tar_without_c_library, tar_on_debian11, image_as_first_process, deb_over_etcd_server)
+ALL = (
+    tar_without_c_library,
+    tar_on_debian11,
+    image_as_first_process,
+    recorder_in_image,
+    deb_over_etcd_server,
+    dpkg_over_debian12,
+)
 TESTS = {test.__name__: test for test in ALL}
 
 
