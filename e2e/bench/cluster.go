@@ -12,6 +12,7 @@ import (
 
 	"rusd/e2e/harness"
 	"rusd/e2e/step"
+	"rusd/e2e/workload/k8s"
 )
 
 const (
@@ -29,8 +30,13 @@ type cluster struct {
 
 var usualFlags = []string{"--log-level", "error", "--quota-backend-bytes", "17179869184"}
 
-func start(s server, tools string, members int, flags []string) *cluster {
-	nodes := harness.Cluster(harness.Opts{Bins: harness.Copies(members, s.path), Extra: slices.Concat(usualFlags, flags)})
+func start(s server, tools string, r row) *cluster {
+	members, flags := max(r.members, 1), slices.Concat(usualFlags, r.flags)
+	opts := harness.Opts{Bins: harness.Copies(members, s.path), Extra: flags}
+	if r.kubernetes != nil {
+		opts = k8s.ClusterOptions(s.path, members, flags...)
+	}
+	nodes := harness.Cluster(opts)
 	for _, n := range nodes {
 		n.Env = s.env
 	}
@@ -65,23 +71,6 @@ func (c *cluster) load(n int, key func(int) string, size int) {
 		}
 		step.Get(c.nodes[part%len(c.nodes)].Ask(txn))
 	})
-}
-
-// settle waits until the members have written nothing for a while, since both servers go on after a load.
-// rusd rests for up to two seconds in between.
-func (c *cluster) settle() {
-	const quiet, limit = 3 * time.Second, 2 * time.Minute
-	before := 0.0
-	for last, end := time.Now(), time.Now().Add(limit); time.Since(last) < quiet && time.Now().Before(end); {
-		time.Sleep(100 * time.Millisecond)
-		written := 0.0
-		for _, n := range c.nodes {
-			written += n.Written()
-		}
-		if written != before {
-			before, last = written, time.Now()
-		}
-	}
 }
 
 // usage is what the members have taken so far: seconds of CPU, and bytes written, of which the log and etcd's

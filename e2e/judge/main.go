@@ -25,6 +25,7 @@ import (
 	"rusd/e2e/judge/http1"
 	"rusd/e2e/judge/importing"
 	"rusd/e2e/judge/join"
+	"rusd/e2e/judge/k8sload"
 	"rusd/e2e/judge/kill"
 	"rusd/e2e/judge/kubernetes"
 	"rusd/e2e/judge/leases"
@@ -64,12 +65,16 @@ var commands = []harness.Command{
 	http1.Command,
 	importing.Command,
 	join.Command,
+	k8sload.Command,
 	kill.Command,
 	kubernetes.Command,
+	kubernetes.StorageCommand,
 	leases.Command,
+	leases.WritesCommand,
 	locks.Command,
 	memory.Command,
 	mixed.Command,
+	k8sload.NoMaintenanceCommand,
 	offline.Command,
 	ports.Command,
 	powercut.Command,
@@ -95,7 +100,7 @@ func named(name string) *harness.Command {
 func list(to io.Writer) {
 	fmt.Fprintln(to, "usage: scripts/judge.sh NAME [flags]   (NAME -h lists a judge's flags)")
 	for _, c := range commands {
-		fmt.Fprintf(to, "  %-10s %s\n", c.Name, c.Help)
+		fmt.Fprintf(to, "  %-18s %s\n", c.Name, c.Help)
 	}
 }
 

@@ -3,6 +3,7 @@
 mod admission;
 mod answers;
 mod auth;
+mod auto_defrag;
 mod behind;
 mod check_cluster;
 mod check_data;
@@ -39,6 +40,7 @@ mod quota;
 mod recorded_outcomes;
 mod refusals;
 mod release;
+mod restart;
 mod s3_mock;
 mod settings;
 mod snapshot;
