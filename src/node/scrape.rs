@@ -79,7 +79,7 @@ impl Scrape {
         metrics.alarms.reset();
         for alarm in self.shared.alarms().iter() {
             let (id, kind) = (MemberId(alarm.member_id).to_string(), alarm.alarm().as_str_name());
-            metrics.alarms.with_label_values(&[&id, kind]).set(1);
+            metrics.alarms.with_label_values(&[id.as_str(), kind]).set(1);
         }
         if let Some(version) = self.shared.members().version() {
             // etcd shows major and minor, and the version before no more.
