@@ -105,7 +105,7 @@ impl Fields {
             None if self.year.is_none() && self.month.is_some() => self.add_year(word),
             // ISO 8601's `03` and `0312` after a date.
             None if self.year.is_some() && self.day.is_some() => {
-                set(&mut self.time, word.parse().map_err(|_| Unrecognized)?)
+                set(&mut self.time, format!("T{word}").parse().map_err(|_| Unrecognized)?)
             }
             None => Err(Unrecognized),
             Some('-' | '/' | '.') => match word.split_once(['T', '_']) {
