@@ -63,6 +63,7 @@ fn main() {
                 1
             }
         },
+        Command::Du(options) => rusd_tools::du::run(&options),
         Command::History(history) => rusd_tools::history::run(&history),
         Command::GrpcProxy { config, running } => {
             match rusd::grpcproxy::command::run(&config, &running) {

@@ -18,6 +18,7 @@ import (
 	"rusd/e2e/judge/diff"
 	"rusd/e2e/judge/discovery"
 	"rusd/e2e/judge/door"
+	"rusd/e2e/judge/du"
 	"rusd/e2e/judge/gateway"
 	"rusd/e2e/judge/grown"
 	"rusd/e2e/judge/heal"
@@ -58,6 +59,7 @@ var commands = []harness.Command{
 	diff.Command,
 	discovery.Command,
 	door.Command,
+	du.Command,
 	gateway.Command,
 	grown.Command,
 	heal.Command,

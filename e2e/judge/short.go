@@ -21,6 +21,7 @@ var short = []struct{ name, flags string }{
 	{"v2", "--only users"},
 	{"http1", "--connections 500"},
 	{"ports", ""},
+	{"du", "--only 3.5"},
 	{"badinput", "--only bytes"},
 	{"kill", "--rounds 10"},
 	{"door", "--swaps 3"},

@@ -135,7 +135,7 @@ def monitor(manual: Manual) -> None:
     expect(manual.follow("monitor: Check a cluster"), "sound")
     manual.follow("monitor: Alerts")
     manual.run("for key in pods/a/1 pods/b/2 secrets/a/1; do etcdctl put /registry/$key x; done")
-    expect(manual.follow("monitor: Find what fills the store"), "2 /registry/pods\n", "_in_use_in_bytes")
+    expect(manual.follow("monitor: Find what fills the store"), " /registry/pods/\n", "Compaction would free")
     names = set(re.findall(r"\b(?:etcd|process)_\w+", (ROOT / "docs/alerts.yml").read_text()))
     assert len(names) > 5, names
     for name in names:

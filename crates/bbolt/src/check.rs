@@ -8,6 +8,9 @@ use super::{Error, Result};
 /// Buckets within buckets that a check follows; etcd has none below its top level.
 const NESTING_MAX: usize = 16;
 
+/// Gets the name of a row's bucket, its key and its value.
+pub type RowVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8], &[u8]);
+
 /// What a check counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
@@ -25,14 +28,23 @@ impl<S: Source> Db<S> {
         Ok(self.reach()?.0)
     }
 
+    /// [`Db::check`], which also shows every row to `visit`, in the order of buckets and keys.
+    pub fn check_visiting(&self, visit: RowVisitor<'_>) -> Result<Totals> {
+        Ok(self.reach_visiting(visit)?.0)
+    }
+
     /// [`Db::check`], and the pages that are in use or on the free list.
     pub(super) fn reach(&self) -> Result<(Totals, Seen)> {
+        self.reach_visiting(&mut |_, _, _| {})
+    }
+
+    fn reach_visiting(&self, visit: RowVisitor<'_>) -> Result<(Totals, Seen)> {
         let mut seen = Seen::new(self.pages());
         for meta in 0..2 {
             seen.mark(meta);
         }
         let mut totals = Totals::default();
-        let mut seen = self.check_bucket(&self.root(), seen, &mut totals, 0)?;
+        let mut seen = self.check_bucket((b"", &self.root()), seen, &mut totals, 0, visit)?;
         if let Some(page) = self.meta().freelist {
             let (header, bytes) = self.run(page, &[Kind::Freelist], &mut seen)?;
             let malformed = |reason| Error::Malformed { page, reason };
@@ -53,23 +65,28 @@ impl<S: Source> Db<S> {
 
     fn check_bucket(
         &self,
-        bucket: &Bucket,
+        (name, bucket): (&[u8], &Bucket),
         seen: Seen,
         totals: &mut Totals,
         depth: usize,
+        visit: RowVisitor<'_>,
     ) -> Result<Seen> {
         let mut walk = self.walk_seeing(bucket, Direction::Forward, seen);
         while let Some(item) = walk.next() {
             match item? {
-                Item::Row(..) => totals.rows += 1,
-                Item::Bucket(_, below) => {
+                Item::Row(key, value) => {
+                    totals.rows += 1;
+                    visit(name, &key, &value);
+                }
+                Item::Bucket(name, below) => {
                     if depth == NESTING_MAX {
                         let reason = format!("holds buckets more than {NESTING_MAX} deep");
                         return Err(Error::Malformed { page: below.page, reason });
                     }
                     totals.buckets += 1;
                     let seen = std::mem::take(walk.seen_mut());
-                    *walk.seen_mut() = self.check_bucket(&below, seen, totals, depth + 1)?;
+                    *walk.seen_mut() =
+                        self.check_bucket((&name, &below), seen, totals, depth + 1, visit)?;
                 }
             }
         }

@@ -31,7 +31,7 @@ mod tests;
 mod tree;
 mod writer;
 
-pub use check::Totals;
+pub use check::{RowVisitor, Totals};
 pub use incremental::{Disk, GrowError, Grower, Growth, Pin, Pins, RowChange, Settled};
 pub use page::Meta;
 pub use prefetch::Prefetcher;

@@ -480,6 +480,9 @@ pub const USAGE: &str = "Usage:
   rusd check DATA-DIR | SNAPSHOT-FILE | --endpoints URLS
     Check a stopped member, a snapshot or a running cluster. rusd check-data is an alias.
 
+  rusd du DATA-DIR | SNAPSHOT-FILE | --endpoints URLS
+    Show what fills the store of any etcd, by key prefix.
+
   rusd history record
     Record every change in a cluster, rusd or etcd, for point-in-time recovery.
 

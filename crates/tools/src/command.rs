@@ -1,6 +1,7 @@
 //! Chooses the command that the process runs.
 
 use crate::check::args::{self as check, CheckTarget, UNCHECKED};
+use crate::du::{self, DuOptions};
 use crate::gateway::args::{self as gateway, GatewayConfig};
 use crate::grpc_proxy_args::{self, GrpcProxyConfig};
 use crate::help;
@@ -37,6 +38,8 @@ pub enum Command {
     },
     /// Ask the members of a cluster how they are.
     CheckCluster(ConnectOptions),
+    /// Show what fills a store.
+    Du(Box<DuOptions>),
     /// Carry connections to the members.
     Gateway {
         config: GatewayConfig,
@@ -58,6 +61,7 @@ pub fn parse(args: &[String], env: &[(String, String)], default_host: DefaultHos
     let rest = args.get(2..).unwrap_or_default();
     let (parsed, usage_error_code) = match args.get(1).map(String::as_str) {
         Some("check" | "check-data") => (check::parse(rest, env).map(Command::from), UNCHECKED),
+        Some("du") => (du::parse(rest, env).map(Box::new).map(Command::Du), 1),
         Some("gateway") => {
             let command = |config| Command::Gateway { config, running: running(args) };
             (gateway::gateway(rest).map(command), 1)

@@ -4,9 +4,10 @@ use crate::Command;
 use rusd_config::flags::USAGE;
 
 /// Every command, and `--version`, which people also try as one.
-pub const COMMANDS: [&str; 10] = [
+pub const COMMANDS: [&str; 11] = [
     "check",
     "check-data",
+    "du",
     "gateway",
     "grpc-proxy",
     "history",

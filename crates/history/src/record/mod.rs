@@ -16,8 +16,11 @@ use super::{Error, Result};
 use backlog::{Backlog, Break};
 use maintenance::Upkeep;
 use rusd_base::clock::{Clock, SystemClock};
+use rusd_pb::etcdserverpb::StatusResponse;
 use session::{Ending, Following, Leases};
 use std::cell::{Cell, RefCell};
+use std::fs::File;
+use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -54,6 +57,19 @@ pub fn run(
     let name = format!("{}, the directory for temporary snapshots", scratch.display());
     scratch_file(&scratch).map_err(Error::at(name))?;
     block_on(Recorder { archive, options, ready, doubted: Cell::new(None) }.run(stop))
+}
+
+/// Downloads a member's snapshot to a file without a name in `scratch`, and verifies its digest.
+/// Also returns the member's status from just before.
+pub fn download_snapshot(
+    access: &Access,
+    endpoint: &str,
+    scratch: &Path,
+) -> Result<(File, StatusResponse)> {
+    block_on(async {
+        let (member, status) = Member::connect(access, endpoint).await?;
+        Ok((snapshot_parts::fetch(&member, scratch).await?.0, status))
+    })
 }
 
 struct Recorder<'a> {
