@@ -332,3 +332,25 @@ fn an_abandoned_checkpoint_loses_no_change_of_a_lease() {
         world.assert_has_the_engines_leases();
     }
 }
+
+#[test]
+fn the_reported_size_counts_rows_while_a_checkpoint_writes_them() {
+    const ROW_BYTES: u64 = 100_000;
+    let mut world = World::new();
+    let mut checkpoint = Checkpoint::none(world.tmp.path());
+    world.put(1, 10);
+    world.write(&mut checkpoint, Way::Replace).unwrap();
+    let ops = vec![(Bucket::Key, Bytes::from("z"), Some(vec![7; ROW_BYTES as usize].into()))];
+    world.engine.submit(Batch {
+        ops,
+        consistent_index: 2,
+        size_bytes: ROW_BYTES,
+        term: 3,
+        revision: 2,
+    });
+    let before = world.engine.file_bytes(ROW_BYTES);
+    let prepared = checkpoint.prepare(&world.engine, Way::Grow, 0, &mut || true).unwrap();
+    assert_eq!(world.engine.file_bytes(ROW_BYTES), before);
+    checkpoint.publish(prepared, &world.engine).unwrap();
+    assert_eq!(world.engine.file_bytes(ROW_BYTES), checkpoint.bytes());
+}

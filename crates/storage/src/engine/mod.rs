@@ -133,6 +133,8 @@ struct Moment {
     /// What a batch gave as the size of the file when its newest state was begun; the highest
     /// number if none was since the start.
     size_then: u64,
+    /// The same for the state that is complete. Growth since then is not in the file yet.
+    size_in_file: u64,
     /// Of the newest batch.
     number: u64,
     position: Position,
@@ -324,6 +326,7 @@ impl Engine {
             tables: seen.look(&db),
             last_level: None,
             size_then: u64::MAX,
+            size_in_file: u64::MAX,
             number: 0,
             position,
         };
@@ -405,6 +408,7 @@ impl Engine {
         let shared = &*self.shared;
         let before = {
             let mut now = shared.now.write();
+            now.size_in_file = now.size_then;
             (now.leaving.take(), now.last_level.replace(Arc::new(last_level)))
         };
         // Perhaps the last to hold them: not under the lock.
@@ -618,7 +622,7 @@ impl Backend for Engine {
     fn file_bytes(&self, estimate: u64) -> u64 {
         let now = self.shared.now.read();
         let Some(last_level) = &now.last_level else { return estimate };
-        last_level.bytes() + estimate.saturating_sub(now.size_then)
+        last_level.bytes() + estimate.saturating_sub(now.size_in_file)
     }
 
     fn pin_growth_bytes(&self) -> u64 {
