@@ -1,7 +1,5 @@
-//! The way of events from the store to the watchers. A few go at once, on the store's thread, when
-//! the hub has nothing before them: a lone put's event costs no change of threads. Others go by a
-//! queue to the hub, which has a bound: what does not fit is not told, and watchers read it from
-//! the store's history, as those do whose client is slow.
+//! The queue of events from StoreActor to WatchHub. It is bounded: events that do not fit are
+//! dropped, and watchers read them from the store's history, as those of a slow client do.
 
 use actix::{Message, Recipient};
 use rusd_base::limits::{EVENT_OVERHEAD_BYTES, WATCH_FEED_BYTES_MAX};
@@ -10,10 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::SeqCst};
 
 pub(super) type Batch = Vec<(i64, Vec<apply::Event>)>;
-
-/// Hands events to the watchers on the caller's thread, and says what the hub is to be told of it;
-/// gives them back if they have to go by the queue. It waits for nobody.
-pub type AtOnce = Arc<dyn Fn(Batch) -> Result<Option<Fed>, Batch> + Send + Sync>;
 
 /// The state of the queue that both ends share. Only StoreActor adds to it.
 #[derive(Default)]
@@ -35,17 +29,12 @@ pub enum Fed {
     },
     Events(Events),
     Skipped(Skipped),
-    /// Events were handed over, and have left the hub something to do.
-    Left,
-    /// There was a panic while events were handed over: the hub's own, though it was elsewhere.
-    Panicked(String),
 }
 
 /// The store's end. There is a new one each time that the hub asks for events.
 #[derive(Clone)]
 pub struct Feed {
     hub: Recipient<Fed>,
-    at_once: AtOnce,
     queue: Arc<Queue>,
 }
 
@@ -78,8 +67,8 @@ impl Skipped {
 }
 
 impl Feed {
-    pub fn new(hub: Recipient<Fed>, at_once: AtOnce) -> Feed {
-        Feed { hub, at_once, queue: Arc::default() }
+    pub fn new(hub: Recipient<Fed>) -> Feed {
+        Feed { hub, queue: Arc::default() }
     }
 
     /// Events are told from now on.
@@ -90,15 +79,11 @@ impl Feed {
     /// Tells events, or that there were some.
     pub fn tell(&self, batch: Batch) {
         let Some(&(revision, _)) = batch.last() else { return };
-        // Once events have been dropped, deliver no later ones, inline or queued, until WatchHub
-        // has handled `Skipped`. Otherwise watchers would miss revisions without noticing.
+        // Once events have been dropped, deliver no later ones until WatchHub has handled
+        // `Skipped`. Otherwise watchers would miss revisions without noticing.
         if self.queue.skipped.load(SeqCst) != 0 {
             return self.skip_to(revision);
         }
-        let batch = match (self.at_once)(batch) {
-            Ok(left) => return left.into_iter().for_each(|left| self.hub.do_send(left)),
-            Err(batch) => batch,
-        };
         let events = batch.iter().flat_map(|(_, events)| events);
         let bytes = events.map(|event| event.kv.len() + EVENT_OVERHEAD_BYTES).sum::<usize>();
         let queued = self.queue.bytes.load(SeqCst);

@@ -52,6 +52,9 @@ pub trait Restartable: Unpin + Sized + 'static {
     /// Messages that may wait; `do_send` ignores it, `try_send` does not.
     const MAILBOX_MAX: usize = rusd_base::limits::RAFT_MAILBOX_MAX;
 
+    /// Lets a restarted actor take over state from the one that panicked, before [`Self::started`].
+    fn inherit(&mut self, _panicked: Self) {}
+
     /// Called for every life, the first included. Timers are armed here.
     fn started(&mut self, _: &mut Life<'_, Self>) {}
 }
@@ -154,7 +157,10 @@ impl<A: Restartable> Supervised<A> {
         tracing::error!(actor = A::NAME, panic, "an actor panicked and is made anew");
         metrics().actor_restarts.with_label_values(&[A::NAME]).inc();
         self.life += 1;
-        self.actor = or_abort(A::NAME, || (self.make)());
+        or_abort(A::NAME, || {
+            let panicked = std::mem::replace(&mut self.actor, (self.make)());
+            self.actor.inherit(panicked);
+        });
         self.run(context, A::started);
     }
 }

@@ -443,11 +443,11 @@ impl Base<'_> {
             pacer: pacer.clone(),
             clock: self.clock.clone(),
         });
-        let (table, reader, store) = (Arc::default(), self.reader.clone(), store.clone());
+        let (reader, store) = (self.reader.clone(), store.clone());
         let of_hub = pool.clone();
         let hub = rt::supervise(&rt::thread(), self.clock.clone(), move || {
             let (pool, pacer) = (of_hub.clone(), pacer.clone());
-            WatchHub::new(Arc::clone(&table), reader.clone(), store.clone(), pool, pacer)
+            WatchHub::new(reader.clone(), store.clone(), pool, pacer)
         });
         (admission, WatchHandle::new(hub, pool))
     }

@@ -9,12 +9,11 @@
 #[cfg(test)]
 pub(crate) mod tests;
 
-use crate::actors::feed::{AtOnce, Batch, Events, Fed, Feed};
+use crate::actors::feed::{Batch, Events, Fed, Feed};
 use crate::actors::handle::watch::{Ask, EVERY_WATCHER, Notice, Outlet, Request, Tell, Watching};
 use crate::actors::messages::ToStore;
 use crate::actors::rt::{self, Handles, Life, Restartable, Supervised};
 use actix::{Addr, Message, Recipient};
-use parking_lot::Mutex;
 use rusd_base::backpressure::WatchPool;
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::failpoint;
@@ -32,10 +31,6 @@ use std::time::Duration;
 
 /// A pass that failed is tried again after this long.
 const PASS_RETRY: Duration = Duration::from_millis(100);
-/// The store's thread hands over at most so many events at once, to a table of at most so many
-/// watchers: what is more would hold up the puts behind it, and is worth a thread of its own.
-const AT_ONCE_EVENTS_MAX: usize = 4;
-const AT_ONCE_WATCHERS_MAX: usize = 256;
 
 #[derive(Message)]
 #[rtype(result = "()")]
@@ -97,37 +92,10 @@ impl Table {
             });
         }
     }
-
-    /// Whether these events are next, and few enough to be given out by who has them. After a panic
-    /// none are, until the hub has begun anew: the table still waits for those that it was at.
-    fn takes_at_once(&self, batch: &Batch) -> bool {
-        let next = self.watchers.head().map(|head| head + 1);
-        let events = batch.iter().map(|(_, events)| events.len()).sum::<usize>();
-        batch.first().map(|&(revision, _)| revision) == next
-            && events <= AT_ONCE_EVENTS_MAX
-            && self.watchers.count() <= AT_ONCE_WATCHERS_MAX
-    }
-}
-
-/// The way past the hub, for its store.
-fn at_once(table: Arc<Mutex<Table>>) -> AtOnce {
-    Arc::new(move |batch| {
-        let Some(mut table) = table.try_lock() else { return Err(batch) };
-        if !table.takes_at_once(&batch) {
-            return Err(batch);
-        }
-        let lagging = table.watchers.lagging();
-        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| table.deliver(batch))) {
-            return Ok(Some(Fed::Panicked(rt::panic_text(panic.as_ref()))));
-        }
-        Ok((table.watchers.lagging() != lagging).then_some(Fed::Left))
-    })
 }
 
 pub struct WatchHub {
-    /// The hub's thread locks it, and the store's if it is free: nothing is ever waited for while
-    /// it is held. It outlives the actor.
-    table: Arc<Mutex<Table>>,
+    table: Table,
     reader: Reader,
     store: Recipient<ToStore>,
     pool: Arc<WatchPool>,
@@ -140,25 +108,19 @@ pub struct WatchHub {
 pub type WatchHubAddr = Addr<Supervised<WatchHub>>;
 
 impl WatchHub {
-    /// Goes on with the table of an earlier life, if there was one.
+    /// A hub without watchers.
     pub fn new(
-        table: Arc<Mutex<Table>>,
         reader: Reader,
         store: Recipient<ToStore>,
         pool: Arc<WatchPool>,
         pacer: Arc<BulkPacer>,
     ) -> WatchHub {
-        let watches = {
-            let mut table = table.lock();
-            table.watchers.recover();
-            (table.epoch == 0).then_some(false)
-        };
-        WatchHub { table, reader, store, pool, pacer, watches }
+        WatchHub { table: Table::default(), reader, store, pool, pacer, watches: Some(false) }
     }
 
     /// What every message may have made due.
     fn follow_up(&mut self, life: &mut Life<'_, Self>) {
-        let mut table = self.table.lock();
+        let table = &mut self.table;
         for (stream, revision) in table.watchers.take_caught_up() {
             table.send(stream, Notice::Progress { id: EVERY_WATCHER, revision });
         }
@@ -169,13 +131,12 @@ impl WatchHub {
             if !wanted {
                 table.watchers.idle();
             }
-            let way = || Feed::new(life.address().recipient(), at_once(self.table.clone()));
-            let hub = wanted.then(way);
+            let hub = wanted.then(|| Feed::new(life.address().recipient()));
             self.store.do_send(ToStore::Watch { epoch: table.epoch, hub });
         }
         let compact_revision = self.reader.compact_revision();
         let ended = table.watchers.compacted(compact_revision);
-        tell_ended(&table, ended, compact_revision);
+        tell_ended(table, ended, compact_revision);
         if let Some(pass) = table.watchers.start_pass(self.pool.free_bytes()) {
             read(pass, self.reader.clone(), life.address());
         }
@@ -186,7 +147,7 @@ impl WatchHub {
     /// Delivers what a pass over the history has read.
     fn finish_pass(&mut self, outcome: Outcome, life: &mut Life<'_, Self>) {
         {
-            let table = &mut *self.table.lock();
+            let table = &mut self.table;
             let compact_revision = outcome.compacted();
             let outlets = &table.outlets;
             let ended = table.watchers.finish_pass(outcome, &mut |stream, delivery| {
@@ -198,10 +159,10 @@ impl WatchHub {
     }
 
     fn feed(&mut self, fed: Fed) {
-        let table = &mut *self.table.lock();
+        let table = &mut self.table;
         match fed {
             Fed::Live { epoch, revision } if epoch == table.epoch => table.watchers.live(revision),
-            Fed::Live { .. } | Fed::Left => {}
+            Fed::Live { .. } => {}
             Fed::Skipped(skipped) => {
                 if let Some(revision) = skipped.take()
                     && table.watchers.head().is_some()
@@ -211,12 +172,11 @@ impl WatchHub {
                 }
             }
             Fed::Events(Events { batch, .. }) => table.deliver(batch),
-            Fed::Panicked(reason) => panic!("{reason}"),
         }
     }
 
     fn answer(&mut self, stream: StreamId, ask: Ask) {
-        let table = &mut *self.table.lock();
+        let table = &mut self.table;
         let watchers = &mut table.watchers;
         let notice = match ask {
             Ask::Open(outlet) => {
@@ -281,6 +241,12 @@ fn read(pass: Pass, reader: Reader, hub: WatchHubAddr) {
 impl Restartable for WatchHub {
     const NAME: &'static str = "WatchHub";
 
+    fn inherit(&mut self, panicked: WatchHub) {
+        self.table = panicked.table;
+        self.table.watchers.recover();
+        self.watches = (self.table.epoch == 0).then_some(false);
+    }
+
     fn started(&mut self, life: &mut Life<'_, Self>) {
         self.follow_up(life);
     }
@@ -307,7 +273,7 @@ impl Handles<PassRead> for WatchHub {
             Err(error) => {
                 tracing::error!(error, "failed to read history for watchers");
                 life.later(PASS_RETRY, |hub, life| {
-                    hub.table.lock().watchers.pass_failed();
+                    hub.table.watchers.pass_failed();
                     hub.follow_up(life);
                 });
                 return;

@@ -84,10 +84,9 @@ impl World {
             StoreActor::new(state, shared, provider, pace, parts)
         });
         let store = store.recipient();
-        let (table, hub_store) = (Arc::default(), store.clone());
+        let hub_store = store.clone();
         let hub = rt::supervise(&Arbiter::new().handle(), clock, move || {
             WatchHub::new(
-                Arc::clone(&table),
                 reader.clone(),
                 hub_store.clone(),
                 WatchPool::new(usize::MAX),
@@ -382,7 +381,7 @@ async fn a_hub_that_is_held_up_holds_little_and_its_watchers_lose_nothing() {
     watch(&mut watching, 0, 0, prefix(b"k", b"")).await;
     let (release, held) = std::sync::mpsc::channel();
     world.hub.do_send(Hold(held));
-    let feed = Feed::new(world.hub.clone().recipient(), Arc::new(Err));
+    let feed = Feed::new(world.hub.clone().recipient());
     let value = Bytes::from(vec![b'v'; WATCH_FEED_BYTES_MAX / 30]);
     for revision in 2..2 + WRITES {
         let (key, kv) = (Bytes::from_static(b"k"), value.clone());
