@@ -18,7 +18,8 @@ const (
 // foreignFlags are flags of other programs that the text mentions without their command.
 var foreignFlags = []string{
 	"bump-revision", "mark-compacted", // etcdutl
-	"physical",                        // etcdctl
+	"physical", "auth-jwt-token", // etcdctl
+	"endpoint", "peers", "ca-file", "username", // etcdctl for the v2 API
 	"next-cluster-version-compatible", // etcd 3.4
 	"etcd-upgrade",                    // kubeadm
 	"no-block",                        // systemctl

@@ -535,7 +535,7 @@ pub fn help(minor: &Minor) -> String {
 /// The text of docs/flags.md.
 pub fn markdown() -> String {
     let mut out = format!(
-        "# Flags\n\nGenerated from the table in `rusd_config::flags`; a test compares the two. \
+        "# Flags\n\nGenerated from the table in `crates/config`; a test compares the two. \
          Names and defaults are etcd {}'s.\n\nEvery flag can be set by its environment \
          variable, or by its key in a `--config-file`. Where etcd 3.6 has dropped \
          `experimental-` from a name, the flag, variable and key are taken by both names; with \
