@@ -2,6 +2,7 @@
 
 pub mod args;
 mod point_flags;
+mod understood;
 
 use args::{History, Verb};
 use rusd_base::clock::{Clock, SystemClock};
@@ -18,7 +19,7 @@ use std::io::{self, ErrorKind, Write, stderr, stdout};
 /// Runs a command; the exit code, which is 0 or 1.
 pub fn run(History { target, verb }: &History) -> i32 {
     let terminal = &mut Terminal(Bar::new(SystemClock.now()));
-    for line in point_flags::understood(verb) {
+    for line in understood::understood(verb) {
         terminal.note(&line);
     }
     let open = || Archive::open(target);

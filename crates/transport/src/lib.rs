@@ -18,6 +18,7 @@ mod resolv_conf;
 pub mod response;
 pub mod tcpproxy;
 pub mod tls;
+mod uri;
 mod wake_batcher;
 pub mod web;
 

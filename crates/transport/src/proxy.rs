@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::tls::{CONNECT_TIMEOUT, Connector, Io};
-use crate::web::address;
+use crate::uri::address;
 use base64::Engine as _;
 use bytes::Bytes;
 use http::header::{HOST, PROXY_AUTHORIZATION};

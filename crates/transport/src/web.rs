@@ -8,10 +8,11 @@ use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HOST, LOCATION, PROXY_AUTHORIZATION};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
-use rusd_base::url::Url;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+
+pub use crate::uri::address;
 
 /// Servers that may send on before one has to answer (etcd v3.5.17 `client/v2/client.go`
 /// DefaultCheckRedirect).
@@ -45,19 +46,6 @@ pub struct Web {
 
 fn invalid(text: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, text)
-}
-
-/// Where a URI leads, with the scheme's own port if it names none.
-pub fn address(uri: &Uri) -> io::Result<Url> {
-    let scheme = uri.scheme_str().unwrap_or_default();
-    let port = match scheme {
-        "http" => 80,
-        "https" => 443,
-        _ => return Err(invalid(format!("unsupported protocol scheme {scheme:?}"))),
-    };
-    let host = uri.host().unwrap_or_default();
-    let host = format!("{host}:{}", uri.port_u16().unwrap_or(port));
-    Ok(Url { scheme: scheme.to_owned(), host, path: String::new() })
 }
 
 impl Web {

@@ -4,7 +4,7 @@
 //! ignoring one could select another time than the one that was meant.
 
 use super::TimeError::{self, Rejected, Unrecognized};
-use super::zone::{self, ZoneWords};
+use super::zone::{self, ZoneWords, set};
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::temporal::Pieces;
 use jiff::{Timestamp, ZonedDateTime};
@@ -45,14 +45,6 @@ pub(super) fn parse(text: &str, now: &ZonedDateTime) -> Result<Timestamp> {
         }
     }
     fields.resolve(now)
-}
-
-/// Fills a field. A second value means that the text is more than a time.
-pub(super) fn set<T>(field: &mut Option<T>, value: T) -> Result<()> {
-    match field.replace(value) {
-        None => Ok(()),
-        Some(_) => Err(Unrecognized),
-    }
 }
 
 fn number<T: std::str::FromStr>(digits: &str) -> Result<T> {

@@ -1,7 +1,6 @@
 //! The zone of a written time: an offset, an IANA name, an abbreviation, or the local zone.
 
 use super::TimeError::{self, Rejected, Unrecognized};
-use super::calendar::set;
 use jiff::civil::DateTime;
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::{self, AmbiguousOffset, Offset, TimeZone};
@@ -182,4 +181,12 @@ fn is_abbreviation(name: &str, local: DateTime) -> bool {
 
 fn has_area(name: &str) -> bool {
     name.split_once('/').is_some_and(|(area, _)| AREAS.split(' ').any(|known| known == area))
+}
+
+/// Fills a field. A second value means that the text is more than a time.
+pub(super) fn set<T>(field: &mut Option<T>, value: T) -> Result<()> {
+    match field.replace(value) {
+        None => Ok(()),
+        Some(_) => Err(Unrecognized),
+    }
 }

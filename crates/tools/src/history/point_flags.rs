@@ -1,11 +1,9 @@
 //! `--at`, `--since` and `--until`. A misread time restores the wrong data, so these flags reject
 //! what is ambiguous, and each command reports how it has read them.
 
-use super::args::Verb;
 use crate::pflag::Given;
 use jiff::ZonedDateTime;
 use rusd_base::units;
-use rusd_history::show::Question;
 use rusd_history::time_spec::When;
 
 /// The most words that continue a time: `date` prints up to seven in all.
@@ -69,32 +67,4 @@ impl PointFlags<'_> {
         let zone = || adjacent.first().filter(|word| *word == "UTC" && text != "latest").cloned();
         rest.or_else(zone).map(|rest| format!("{text} {rest}"))
     }
-}
-
-/// A line for each time that the command has understood, and for each revision in a range. A
-/// selected revision is reported with its time once it has been found.
-pub fn understood(verb: &Verb) -> Vec<String> {
-    let (view, points) = match verb {
-        Verb::Record(_) => return Vec::new(),
-        Verb::Save(save) => (&save.view, vec![("at", &save.when)]),
-        Verb::Undo(undo) => (&undo.view, vec![("at", &undo.when)]),
-        Verb::Show(show) => {
-            let points = match &show.question {
-                Question::Overview { .. } => Vec::new(),
-                Question::Values { at, .. } => vec![("at", at)],
-                Question::Changes { since: None, until } => vec![("until", until)],
-                Question::Changes { since: Some(since), until }
-                | Question::Difference { since, until } => vec![("since", since), ("until", until)],
-            };
-            (&show.view, points)
-        }
-    };
-    let line = |(flag, when): (&str, &When)| match when {
-        When::Time(time_ms) => Some(format!("--{flag} is {}", view.time_with_zone(*time_ms))),
-        When::Revision(revision) if flag != "at" => {
-            Some(format!("--{flag} is revision {revision}"))
-        }
-        _ => None,
-    };
-    points.into_iter().filter_map(line).collect()
 }

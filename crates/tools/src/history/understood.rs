@@ -1,0 +1,33 @@
+//! Reports the times that a command line was taken to mean.
+
+use super::args::Verb;
+use rusd_history::show::Question;
+use rusd_history::time_spec::When;
+
+/// A line for each time that the command has understood, and for each revision in a range. A
+/// selected revision is reported with its time once it has been found.
+pub fn understood(verb: &Verb) -> Vec<String> {
+    let (view, points) = match verb {
+        Verb::Record(_) => return Vec::new(),
+        Verb::Save(save) => (&save.view, vec![("at", &save.when)]),
+        Verb::Undo(undo) => (&undo.view, vec![("at", &undo.when)]),
+        Verb::Show(show) => {
+            let points = match &show.question {
+                Question::Overview { .. } => Vec::new(),
+                Question::Values { at, .. } => vec![("at", at)],
+                Question::Changes { since: None, until } => vec![("until", until)],
+                Question::Changes { since: Some(since), until }
+                | Question::Difference { since, until } => vec![("since", since), ("until", until)],
+            };
+            (&show.view, points)
+        }
+    };
+    let line = |(flag, when): (&str, &When)| match when {
+        When::Time(time_ms) => Some(format!("--{flag} is {}", view.time_with_zone(*time_ms))),
+        When::Revision(revision) if flag != "at" => {
+            Some(format!("--{flag} is revision {revision}"))
+        }
+        _ => None,
+    };
+    points.into_iter().filter_map(line).collect()
+}
