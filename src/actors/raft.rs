@@ -1,5 +1,8 @@
 //! RaftActor: owns the node of consensus ([`RaftNode`]), and the WAL by a thread of its own.
 //! Requests gather while that writes; one flush proposes, saves and sends for all of them.
+//!
+//! The peers' streams are read and written on this actor's thread, between its messages. So it must
+//! yield now and then, however many requests arrive.
 
 mod changes;
 mod log_writer;
@@ -11,7 +14,7 @@ use crate::actors::inbox::{Ask, Outlet};
 use crate::actors::messages::{ToLeaseKeeper, ToRaft, ToStore, Waiter};
 use crate::actors::published::Published;
 use crate::actors::rt;
-use actix::{Actor, AsyncContext, Context, Handler, Message, Recipient};
+use actix::{Actor, AsyncContext, Context, Handler, Message, Recipient, WrapFuture as _};
 use log_writer::LogWriter;
 use rusd_base::clock::Clock;
 use rusd_base::error::{Error, Result};
@@ -42,6 +45,10 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 const HEARTBEAT_LATE_TICKS: u32 = 2;
 /// Work that comes along takes a tick up that is due within this time.
 const TICK_EARLY_MAX: Duration = Duration::from_millis(1);
+/// Flushes after which the actor yields to the peers' streams, even if its mailbox is not empty.
+const FLUSHES_PER_YIELD: u32 = 32;
+/// Times that one flush empties the inbox. Later requests send the next flush.
+const INBOX_ROUNDS_MAX: u32 = 16;
 
 /// Who waits for a read index.
 type Reader = oneshot::Sender<Result<u64>>;
@@ -97,6 +104,8 @@ pub struct RaftActor {
     saves_here: Option<Instant>,
     /// A timer is armed that takes up what waits in the inbox.
     gathering: bool,
+    /// Counts up to [`FLUSHES_PER_YIELD`].
+    flushes: u32,
     last_tick: Instant,
     last_sweep: Instant,
 }
@@ -113,6 +122,7 @@ impl RaftActor {
             log: LogWriter::new(wal, parts.clock.clone()),
             saves_here: None,
             gathering: false,
+            flushes: 0,
             last_tick: now,
             last_sweep: now,
             parts,
@@ -125,6 +135,7 @@ impl RaftActor {
                 self.parts.outlet.disarm();
                 self.tick_if_due();
                 self.flush();
+                self.yield_if_due(ctx);
                 return self.arm_gathering(ctx);
             }
             ToRaft::Step { message, done } => {
@@ -166,6 +177,14 @@ impl RaftActor {
     fn arm(&mut self, ctx: &mut Context<Self>) {
         if self.parts.outlet.arm() {
             ctx.notify(ToRaft::Flush);
+        }
+    }
+
+    /// actix polls a mailbox until it is empty, which a flood of requests could prevent.
+    fn yield_if_due(&mut self, ctx: &mut Context<Self>) {
+        self.flushes = (self.flushes + 1) % FLUSHES_PER_YIELD;
+        if self.flushes == 0 {
+            ctx.wait(tokio::task::yield_now().into_actor(self));
         }
     }
 
@@ -267,8 +286,11 @@ impl RaftActor {
         failpoint::hit(failpoint::RAFT_FLUSH);
         let saves_here = self.node.standing().is_alone && !self.parts.shared.inbox.is_busy();
         self.saves_here = saves_here.then(|| self.parts.clock.now() + SAVES_HERE_FOR);
+        let mut rounds = 0;
         loop {
-            if self.parts.shared.inbox.is_ripe() {
+            // A lone member has no streams to yield to, and its own bound in time.
+            if (saves_here || rounds < INBOX_ROUNDS_MAX) && self.parts.shared.inbox.is_ripe() {
+                rounds += 1;
                 self.take_asks();
             }
             let (now, applied) = (self.parts.clock.now(), self.parts.shared.applied_index());

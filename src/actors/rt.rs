@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
 
 /// Starts a thread for actors. They have timers there and no sockets: only edges wait for those,
 /// and a thread that can needs descriptors of its own.
@@ -19,6 +20,16 @@ pub fn thread() -> ArbiterHandle {
         Ok(arbiter) => arbiter.handle(),
         Err(error) => fatal(&format!("failed to start a thread for actors: {error}")),
     }
+}
+
+/// Starts a thread for actors that also waits for sockets, and returns its runtime as well.
+pub fn thread_with_sockets() -> (ArbiterHandle, Handle) {
+    let start = || -> std::io::Result<_> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let handle = runtime.handle().clone();
+        Ok((Arbiter::try_with_tokio_rt(|| Ok(runtime))?.handle(), handle))
+    };
+    start().unwrap_or_else(|error| fatal(&format!("failed to start a thread for actors: {error}")))
 }
 
 /// Runs a handler of an actor that owns durable state. A panic ends the process: restarting is the

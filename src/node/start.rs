@@ -47,6 +47,7 @@ use rusd_transport::tls::Connector;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
 /// A member whose actors run.
@@ -117,7 +118,8 @@ pub async fn start(
     };
     let driver = Driver::new(settings, log, wal.reader(), &glue::raft_logger());
     let driver = driver.map_err(|error| error.to_string())?;
-    let (transport, sink) = base.connect(dir.snap(), &booted.remotes);
+    let (raft_thread, raft_runtime) = rt::thread_with_sockets();
+    let (transport, sink) = base.connect(raft_runtime, dir.snap(), &booted.remotes);
 
     // The two that mostly sleep share a thread.
     let derived = rt::thread();
@@ -179,7 +181,7 @@ pub async fn start(
     let disk_keeper = base.disk_keeper(dir.snap(), wal.spare(), &transport);
     sink.connect_disk_keeper(disk_keeper.clone());
     let entries = wal.reader();
-    let raft = raft(parts, driver, wal, sink).await?;
+    let raft = raft(&raft_thread, parts, driver, wal, sink).await?;
     let checkpointing = checkpointer::Parts {
         checkpoint: booted.checkpoint,
         engine: engine.clone(),
@@ -267,13 +269,14 @@ fn publish(booted: &Booted) -> (Arc<Published>, Outlet) {
 /// Starts RaftActor. StoreActor and the sink hold its address before it does anything, since its
 /// start may already commit entries.
 async fn raft(
+    thread: &ArbiterHandle,
     parts: Parts,
     driver: Driver<WalReader>,
     wal: Wal,
     sink: Arc<Sink>,
 ) -> Result<Recipient<ToRaft>, String> {
     let (address, addressed) = oneshot::channel();
-    RaftActor::start_in_arbiter(&rt::thread(), move |ctx| {
+    RaftActor::start_in_arbiter(thread, move |ctx| {
         let raft = ctx.address().recipient();
         let lease_keeper = parts.lease_keeper.clone();
         parts.store.do_send(ToStore::Connect { raft: raft.clone(), lease_keeper });
@@ -301,7 +304,12 @@ impl Base<'_> {
     }
 
     /// Dials the other members; those in `remotes` may be answered until the log tells of them.
-    fn connect(&self, snap_dir: PathBuf, remotes: &[Listed]) -> (Transport, Arc<Sink>) {
+    fn connect(
+        &self,
+        raft_runtime: Handle,
+        snap_dir: PathBuf,
+        remotes: &[Listed],
+    ) -> (Transport, Arc<Sink>) {
         let config = self.config;
         let sink = Arc::new(Sink::new(self.shared.clone(), config.v2_deprecation));
         let urls = &config.initial_advertise_peer_urls;
@@ -316,7 +324,8 @@ impl Base<'_> {
             read_timeout: config.raft_read_timeout,
             write_timeout: config.raft_write_timeout,
         };
-        let transport = Transport::new(transport, sink.clone());
+        let transport =
+            Transport::with_streams_on(raft_runtime, Handle::current(), transport, sink.clone());
         if config.enable_v2 {
             transport.count();
         }
@@ -403,7 +412,7 @@ impl Base<'_> {
                 .then_some(config.experimental_compact_hash_check_time),
         };
         if !intervals.are_none() {
-            let runtime = tokio::runtime::Handle::current();
+            let runtime = Handle::current();
             rt::supervise(thread, self.clock.clone(), move || {
                 Corruption::new(checker.clone(), intervals, runtime.clone())
             });

@@ -164,6 +164,8 @@ struct Context {
     config: Config,
     sink: Arc<dyn RaftSink>,
     runtime: Handle,
+    /// Reads and writes the peers' streams, and does nothing that blocks.
+    stream_runtime: Handle,
     /// For each snapshot that is being received.
     receiving: Semaphore,
     /// There if anyone wants to know.
@@ -194,9 +196,21 @@ impl Transport {
 
     /// As [`Transport::new`], on a given runtime.
     pub fn on(runtime: Handle, config: Config, sink: Arc<dyn RaftSink>) -> Transport {
-        let receiving = Semaphore::new(receive::RECEIVING_MAX);
+        Transport::with_streams_on(runtime.clone(), runtime, config, sink)
+    }
+
+    /// As [`Transport::on`], but messages are read and written on `stream_runtime`. If that is
+    /// Raft's thread, a message costs no thread switch. Handshakes, snapshots and all other
+    /// requests stay on `runtime`.
+    pub fn with_streams_on(
+        stream_runtime: Handle,
+        runtime: Handle,
+        config: Config,
+        sink: Arc<dyn RaftSink>,
+    ) -> Transport {
+        let (receiving, traffic) = (Semaphore::new(receive::RECEIVING_MAX), OnceLock::new());
         let context =
-            Arc::new(Context { config, sink, runtime, receiving, traffic: OnceLock::new() });
+            Arc::new(Context { config, sink, runtime, stream_runtime, receiving, traffic });
         Transport {
             inner: Arc::new(Inner {
                 context,

@@ -25,7 +25,7 @@ use rusd_base::clock::{Clock, SystemClock};
 use rusd_base::ids::MemberId;
 use rusd_base::release;
 use rusd_obs::metrics::metrics;
-use rusd_transport::http1::Ended;
+use rusd_transport::http1::{Ended, WriteOn};
 use rusd_transport::response::{Answer, allow, failure as refuse, no_content, typed};
 
 /// Written frames that the connection has not taken yet.
@@ -183,7 +183,9 @@ fn open_stream(transport: &Transport, request: &Request<Body>) -> Result<Respons
     peer.attach(kind, frames);
     let ended = Box::pin(Ended::wait(request.extensions()));
     let body = ReceiverStream::new(body).map(Ok::<_, Infallible>).take_until(ended);
-    Ok(Response::new(Body::from_stream(body)))
+    let mut response = Response::new(Body::from_stream(body));
+    response.extensions_mut().insert(WriteOn(context.stream_runtime.clone()));
+    Ok(response)
 }
 
 async fn snapshot(State(transport): State<Transport>, request: Request<Body>) -> Answer {

@@ -141,3 +141,10 @@ async fn a_large_body_that_nobody_reads_ends_the_connection() {
     assert!(answer.contains("\nConnection: close\n") && answer.ends_with("- false"), "{answer}");
     server.stop().await;
 }
+
+#[tokio::test]
+async fn a_response_that_names_a_runtime_is_written_there_and_ends_the_connection() {
+    let server = run(None, true, false);
+    let answer = said(&server, b"GET /elsewhere HTTP/1.1\r\nHost: x\r\n\r\n", false).await;
+    assert!(answer.ends_with("\n\n9\nelsewhere\n0\n\n"), "{answer}");
+}

@@ -11,6 +11,7 @@ pub mod connection_workers;
 pub mod dns;
 pub mod http1;
 pub mod listen;
+mod other_runtime;
 pub mod progress;
 pub mod proxy;
 pub mod reset;

@@ -95,6 +95,30 @@ async fn who(Extension(info): Extension<PeerInfo>) -> String {
     format!("{} {}", info.common_name.as_deref().unwrap_or("-"), info.tls)
 }
 
+/// A runtime whose one thread is named "elsewhere".
+static ELSEWHERE: std::sync::LazyLock<tokio::runtime::Runtime> = std::sync::LazyLock::new(|| {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.worker_threads(1).thread_name("elsewhere").enable_all().build().unwrap()
+});
+
+/// Responds with the name of the thread that polls the body.
+async fn elsewhere() -> impl axum::response::IntoResponse {
+    let name = async { std::io::Result::Ok(std::thread::current().name().unwrap().to_owned()) };
+    let body = axum::body::Body::from_stream(futures_util::stream::once(name));
+    (Extension(crate::http1::WriteOn(ELSEWHERE.handle().clone())), body)
+}
+
+#[tokio::test]
+async fn a_connection_that_is_dialed_elsewhere_outlives_that_runtime() {
+    let server = run(None, true, false);
+    let dialer = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
+    let connector = Connector::new(Arc::default(), Vec::new()).dialing_on(dialer.handle().clone());
+    let stream = connector.connect(&url("http", &server.addr)).await.unwrap();
+    tokio::task::spawn_blocking(|| drop(dialer)).await.unwrap();
+    assert!(request(stream, "").await.unwrap().ends_with("- false"));
+    assert!(connector.connect(&url("http", &server.addr)).await.is_err());
+}
+
 /// Bytes of what `/large` answers.
 const LARGE: usize = 4 * 1024 * 1024;
 
@@ -116,6 +140,7 @@ fn app() -> axum::Router {
         .route("/who", axum::routing::get(who))
         .route("/host", axum::routing::get(host))
         .route("/late", axum::routing::post(late))
+        .route("/elsewhere", axum::routing::get(elsewhere))
         .route("/slow", axum::routing::get(slow))
         .route("/large", axum::routing::get(|| async { vec![b'x'; LARGE] }))
 }

@@ -240,9 +240,10 @@ impl Peer {
         tracing::info!("remote-peer-id" = %id, "starting remote peer");
         let remote = Remote::start(context, id, urls);
         let (contact, tasks) = (&remote.contact, &remote.tasks);
-        let runtime = &contact.context.runtime;
+        let Context { runtime, stream_runtime, .. } = &*contact.context;
         for stream in [Stream::MsgApp, Stream::Message] {
-            tasks.add(Some(runtime.spawn(read_loop(contact.clone(), stream)).abort_handle()));
+            let reader = stream_runtime.spawn(read_loop(contact.clone(), stream));
+            tasks.add(Some(reader.abort_handle()));
         }
         tasks.add(Some(runtime.spawn(probe_loop(contact.clone())).abort_handle()));
         Peer {

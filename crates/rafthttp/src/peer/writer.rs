@@ -65,7 +65,7 @@ impl StreamWriter {
         let (queue, drain) = queue(STREAM_QUEUE_MAX);
         attached.generation += 1;
         let task = Arc::clone(writer).write(attached.generation, drain, frames);
-        let task = writer.contact.context.runtime.spawn(task).abort_handle();
+        let task = writer.contact.context.stream_runtime.spawn(task).abort_handle();
         attached.live = Some((queue, task));
         drop(attached);
         writer.contact.activate();

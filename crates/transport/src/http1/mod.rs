@@ -13,6 +13,7 @@ mod target;
 pub use target::LongQuery;
 
 use super::app::{App, PeerInfo};
+use super::other_runtime;
 use super::reset::ResetSignal;
 use super::tls::Io;
 use axum::body::Body;
@@ -28,6 +29,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf};
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 
 /// Who still sends when the connection ends may read its answer for this long before the socket
@@ -103,6 +105,11 @@ impl TakeOver {
     }
 }
 
+/// An extension of a long-lived response: its body is polled and written on this runtime, so that a
+/// producer there wakes no other thread. The connection ends with the response.
+#[derive(Clone, Debug)]
+pub struct WriteOn(pub Handle);
+
 struct Connection<S> {
     input: Input<ReadHalf<S>>,
     output: WriteHalf<S>,
@@ -153,6 +160,10 @@ pub(super) async fn serve<A, S, O>(
             Next::End { is_sending } => return connection.close(is_sending).await,
             Next::Reset => return,
             Next::Other(response) => return connection.take_over(response).await,
+            Next::WriteOn(runtime, response) => {
+                let writing = connection.write_last(asked, *response);
+                return drop(other_runtime::run(&runtime, writing).await);
+            }
         }
     }
 }
@@ -168,6 +179,8 @@ enum Next {
     Reset,
     /// Another protocol.
     Other(TakeOver),
+    /// The last response, which another runtime writes.
+    WriteOn(Handle, Box<Response<Body>>),
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection<S> {
@@ -253,6 +266,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection<S> {
                 None => feed.finish(input).await,
             };
         let goes_on = goes_on && !*stopping.borrow();
+        if goes_on && let Some(WriteOn(runtime)) = response.extensions_mut().remove() {
+            return Next::WriteOn(runtime, Box::new(response));
+        }
         let reset = ResetSignal::of(response.extensions());
         let written = tokio::select! {
             biased;
@@ -264,6 +280,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection<S> {
             Ok(true) if feed.is_done() => Next::Request,
             _ => Next::End { is_sending: !feed.is_done() },
         }
+    }
+
+    /// Writes the response to a request that has been read whole, and closes the connection.
+    async fn write_last(mut self, asked: AnswerTerms, response: Response<Body>) {
+        let mut feed = Feed::done();
+        tokio::select! {
+            biased;
+            _ = response::write(&mut self.output, &asked, response, true) => {}
+            // Notices when the client closes its side.
+            never = feed.run(&mut self.input) => match never {},
+        }
+        self.close(false).await;
     }
 
     async fn refuse(mut self, refusal: BadHead) {

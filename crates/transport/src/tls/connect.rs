@@ -4,7 +4,7 @@ use super::chain::Role;
 use super::reloadable::{FreshConfig, Stamp};
 use super::trust::Trust;
 use super::{CONNECT_TIMEOUT, TCP_KEEPALIVE, TlsInfo, Unfit, expiry, handshake, invalid};
-use crate::addresses;
+use crate::{addresses, other_runtime};
 use rusd_base::url::Url;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
@@ -14,6 +14,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::pin::Pin;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::runtime::Handle;
 use tokio_rustls::client::TlsStream;
 
 /// A connection of any kind.
@@ -30,6 +32,7 @@ pub struct Connector {
     trust: Arc<Trust>,
     alpn: Arc<Vec<Vec<u8>>>,
     from: Option<IpAddr>,
+    dial_runtime: Option<Handle>,
 }
 
 impl Connector {
@@ -41,6 +44,7 @@ impl Connector {
             trust,
             alpn: Arc::new(alpn),
             from: None,
+            dial_runtime: None,
         }
     }
 
@@ -49,27 +53,50 @@ impl Connector {
         Self { from, ..self }
     }
 
+    /// Resolves names, reads TLS files and shakes hands on `runtime`, for callers whose own thread
+    /// must not block. The connection still belongs to the caller's runtime.
+    pub fn dialing_on(self, runtime: Handle) -> Self {
+        Self { dial_runtime: Some(runtime), ..self }
+    }
+
     /// Connects, and does the handshake for `https` and `unixs`, within [`CONNECT_TIMEOUT`].
     pub fn connect(&self, url: &Url) -> Connecting {
         let (this, url) = (self.clone(), url.clone());
         Box::pin(async move {
-            tokio::time::timeout(CONNECT_TIMEOUT, this.dial(&url)).await.unwrap_or_else(|_| {
+            let dialing = async {
+                let Some(runtime) = this.dial_runtime.clone() else {
+                    return this.dial(&url, None).await;
+                };
+                let (url, owner) = (url.clone(), Handle::current());
+                let dialing = async move { this.dial(&url, Some(owner)).await };
+                other_runtime::run(&runtime, dialing).await?
+            };
+            tokio::time::timeout(CONNECT_TIMEOUT, dialing).await.unwrap_or_else(|_| {
                 Err(io::Error::new(io::ErrorKind::TimedOut, format!("dial {url}: i/o timeout")))
             })
         })
     }
 
-    async fn dial(&self, url: &Url) -> io::Result<Box<dyn Io>> {
+    /// `owner` is the runtime that is to wait for the socket, if not the current one.
+    async fn dial(&self, url: &Url, owner: Option<Handle>) -> io::Result<Box<dyn Io>> {
         if url.is_unix() {
             let path = url.socket_path();
-            let stream = tokio::net::UnixStream::connect(path).await?;
+            let mut stream = UnixStream::connect(path).await?;
+            if let Some(owner) = owner {
+                let _entered = owner.enter();
+                stream = UnixStream::from_std(stream.into_std()?)?;
+            }
             return if url.is_tls() {
                 self.secure(stream, url).await
             } else {
                 Ok(Box::new(stream))
             };
         }
-        let stream = addresses::connect(url, self.from).await?;
+        let mut stream = addresses::connect(url, self.from).await?;
+        if let Some(owner) = owner {
+            let _entered = owner.enter();
+            stream = TcpStream::from_std(stream.into_std()?)?;
+        }
         stream.set_nodelay(true)?;
         let keepalive = socket2::TcpKeepalive::new().with_time(TCP_KEEPALIVE);
         socket2::SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
