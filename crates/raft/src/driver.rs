@@ -89,6 +89,7 @@ pub struct Driver<A: Archive> {
     pub(super) saving: Saving,
     /// The newest hard state that was handed to the disk.
     pub(super) state_saved: HardState,
+    acks_commits: bool,
 }
 
 impl<A: Archive> Driver<A> {
@@ -121,7 +122,13 @@ impl<A: Archive> Driver<A> {
             member: settings.member,
             saving: Saving::new(state_saved.term),
             state_saved,
+            acks_commits: false,
         })
+    }
+
+    /// Responds to every append, as etcd's followers do. For simulations of mixed clusters.
+    pub fn ack_commits(&mut self) {
+        self.acks_commits = true;
     }
 
     /// Where this member stands now.
@@ -254,10 +261,27 @@ impl<A: Archive> Driver<A> {
             return Ok(());
         }
         self.fit_window(message.from);
+        let is_empty_append = message.get_msg_type() == MessageType::MsgAppend
+            && message.entries.is_empty()
+            && (message.term, message.from) == (standing.term, standing.leader.0);
         // The crate's own errors here (an unknown peer's response, a dropped proposal) change
         // nothing; the sender retries as it would after a lost message.
         let _ = self.raw.step(message);
+        let has_committed = self.raw.raft.raft_log.committed > standing.committed;
+        if is_empty_append && has_committed && !self.acks_commits {
+            self.drop_commit_ack();
+        }
         Ok(())
+    }
+
+    /// Drops the response to an append that only advanced the commit index: a quarter of all
+    /// messages at a moderate load. It repeats the response to the entries, and neither etcd's
+    /// leader nor the crate's waits for it. If the first one was lost, the leader's next heartbeat
+    /// leads to an append that advances nothing, and that is answered.
+    fn drop_commit_ack(&mut self) {
+        self.raw.raft.msgs.pop_if(|response| {
+            response.get_msg_type() == MessageType::MsgAppendResponse && !response.reject
+        });
     }
 
     /// Sets how many appends may be on their way to a peer, before its answer lets more go.

@@ -448,3 +448,29 @@ fn a_member_that_is_far_behind_gets_the_log_a_little_at_a_time() {
     assert_eq!(most, limits::RAFT_INFLIGHT_FROM_DISK_MAX);
     assert_eq!(nodes[1].standing().committed, 401);
 }
+
+#[test]
+fn followers_acknowledge_entries_but_not_a_new_commit_index() {
+    let mut nodes = led(3);
+    nodes[0].propose(vec!["a".into()]).unwrap();
+    let acks = std::cell::Cell::new(0);
+    let (applied, _) = talk(&mut nodes, |message| {
+        acks.set(acks.get() + u32::from(message.get_msg_type() == MessageType::MsgAppendResponse));
+        false
+    });
+    assert!(applied.iter().all(|entries| entries.len() == 1));
+    assert_eq!(acks.get(), 2);
+}
+
+#[test]
+fn a_heartbeat_makes_up_for_a_lost_acknowledgement() {
+    let mut nodes = led(3);
+    nodes[0].propose(vec!["a".into()]).unwrap();
+    talk(&mut nodes, |message| message.from == 3);
+    let (last, _) = nodes[0].last_entry();
+    assert_eq!(nodes[2].standing().committed, last);
+    assert_eq!(nodes[0].progress(MemberId(3)), Ok((last - 1, last)));
+    nodes[0].tick();
+    settle(&mut nodes);
+    assert_eq!(nodes[0].progress(MemberId(3)), Ok((last, last)));
+}
