@@ -133,6 +133,8 @@ impl ReadAhead {
         }
         let ahead = self.straight.min(AHEAD_BYTES_MAX);
         if ahead > len {
+            // All at once: growing step by step would copy the buffer each time.
+            self.bytes.reserve_exact(AHEAD_BYTES_MAX - self.bytes.len());
             self.bytes.resize(ahead, 0);
             // The file may end there, or be unreadable where nobody has asked for it.
             if source.read_exact_at(&mut self.bytes, offset).is_ok() {

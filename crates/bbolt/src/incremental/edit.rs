@@ -67,7 +67,6 @@ fn height<D: Disk>(db: &Db<D>, mut page: u64) -> Result<usize> {
 
 /// What is closed may have been written just now: it is read as it stands in the file.
 fn mend<D: Disk + Clone>(tree: &mut Tree, space: &mut Space<D>, meta: &Meta) -> Result<()> {
-    space.flush()?;
     let disk = space.disk().clone();
     let now = Meta { pages: space.pages(), ..*meta };
     let db = Db::at(disk.clone(), now, disk.len()?);

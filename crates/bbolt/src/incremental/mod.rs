@@ -59,7 +59,10 @@ pub trait Disk: Source {
 
 impl Disk for File {
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        FileExt::write_all_at(self, bytes, offset)
+        // Page by page: Linux caches a longer write as one large folio. Each later write to one of
+        // its pages then counts as a write of all, in `/proc/PID/io` and against the dirty limits.
+        let mut pages = bytes.chunks(crate::PAGE_BYTES).zip((offset..).step_by(crate::PAGE_BYTES));
+        pages.try_for_each(|(page, at)| FileExt::write_all_at(self, page, at))
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -358,8 +361,7 @@ impl<D: Disk> Growth<D> {
         Ok(())
     }
 
-    /// Bytes that this growth has written or gathered to write; without those of its commit, which
-    /// are a few pages.
+    /// Bytes that this growth has written; without those of its commit, which are a few pages.
     pub fn bytes(&self) -> u64 {
         self.grower.space.written() - self.start
     }

@@ -8,8 +8,6 @@ use super::{Disk, GrowError};
 use std::collections::VecDeque;
 use std::io;
 
-/// Bytes that are gathered before they are written, and so the size of most writes of much.
-const WRITE_BYTES: usize = 1 << 20;
 /// Pages that a free list in the file may name. etcd writes none at all, since a long one would
 /// cost more than what a transaction changes; a short one spares who opens the file next from
 /// going through all of it.
@@ -34,9 +32,6 @@ pub(super) struct Space<D> {
     pins: Pins,
     /// A page that was given back twice: the file is not what it seems.
     clash: Option<u64>,
-    /// Bytes that are to be written at `at`.
-    gathered: Vec<u8>,
-    at: u64,
     written: u64,
     /// `next` and `written` as of the last commit.
     committed: (u64, u64),
@@ -57,8 +52,6 @@ impl<D: Disk> Space<D> {
             txid: meta.txid,
             pins,
             clash: None,
-            gathered: Vec::new(),
-            at: 0,
             written: 0,
             committed: (meta.pages, 0),
         }
@@ -85,7 +78,7 @@ impl<D: Disk> Space<D> {
 
     /// Bytes handed to the disk so far.
     pub(super) fn written(&self) -> u64 {
-        self.written + self.gathered.len() as u64
+        self.written
     }
 
     fn take(&mut self, pages: u64) -> Run {
@@ -99,26 +92,8 @@ impl<D: Disk> Space<D> {
     fn write(&mut self, run: Run, mut bytes: Vec<u8>) -> io::Result<()> {
         bytes.resize(run.pages as usize * self.page_bytes, 0);
         seal(&mut bytes);
-        let at = run.page * self.page_bytes as u64;
-        if self.at + self.gathered.len() as u64 != at || self.gathered.len() >= WRITE_BYTES {
-            self.flush()?;
-            self.at = at;
-        }
-        if self.gathered.is_empty() {
-            self.gathered = bytes;
-        } else {
-            self.gathered.extend_from_slice(&bytes);
-        }
-        Ok(())
-    }
-
-    /// Hands over what was gathered, so that it can be read.
-    pub(super) fn flush(&mut self) -> io::Result<()> {
-        if !self.gathered.is_empty() {
-            self.disk.write_all_at(&self.gathered, self.at)?;
-            self.written += self.gathered.len() as u64;
-            self.gathered.clear();
-        }
+        self.disk.write_all_at(&bytes, run.page * self.page_bytes as u64)?;
+        self.written += bytes.len() as u64;
         Ok(())
     }
 
@@ -148,7 +123,6 @@ impl<D: Disk> Space<D> {
         if let Some(page) = self.clash {
             return Err(GrowError::Unfit(format!("page {page} is both free and in use")));
         }
-        self.flush()?;
         Ok(self.disk.sync()?)
     }
 
