@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 /// The least length of a pause. tokio's timers extend it to their next tick, about 1 ms later.
 const PAUSE: Duration = Duration::from_micros(100);
-/// Chunks of bulk work between two pauses. About 0.5 ms for each holds the p99 of puts.
-const CHUNKS_PER_PAUSE: u32 = 2;
+/// Chunks of bulk work between two pauses. About 0.4 ms for each holds the p99 of puts.
+const CHUNKS_PER_PAUSE: u32 = 3;
 /// Time after a foreground request during which more are expected.
 const FOREGROUND_WINDOW: Duration = Duration::from_secs(1);
 

@@ -55,7 +55,16 @@ pub fn start<T>(
 /// them any more. If the system has none to give, the work is done by who asks: one call is slower,
 /// and none is lost.
 #[derive(Debug)]
-pub struct Pool(Runtime);
+pub struct Pool(Option<Runtime>);
+
+impl Drop for Pool {
+    /// Does not wait for running work: the caller may be a task, or one of these threads.
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
 
 /// Work that is done by one or the other.
 type Work = Arc<Mutex<Option<Box<dyn FnOnce() + Send>>>>;
@@ -71,7 +80,7 @@ impl Pool {
     pub fn new(name: &str, threads_max: usize) -> Pool {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.max_blocking_threads(threads_max.max(1)).thread_name(name).build();
-        Pool(runtime.expect("a runtime without drivers needs nothing of the system"))
+        Pool(Some(runtime.expect("a runtime without drivers needs nothing of the system")))
     }
 
     /// Has work done. What comes of it need not be waited for; there is nothing if it panicked.
@@ -85,7 +94,8 @@ impl Pool {
         let work: Work = Arc::new(Mutex::new(Some(Box::new(work))));
         let theirs = work.clone();
         // The library panics if it has no thread and gets none.
-        let spawn = || drop(self.0.spawn_blocking(move || work_off(&theirs)));
+        let runtime = self.0.as_ref().expect("the runtime is taken only by drop");
+        let spawn = || drop(runtime.spawn_blocking(move || work_off(&theirs)));
         if catch_unwind(AssertUnwindSafe(spawn)).is_err() {
             work_off(&work);
         }

@@ -124,7 +124,7 @@ impl Admission {
                 }
                 (Listener::Job(job), _) => match (own.take(), self.clone()) {
                     (Some(own), _) => *own = Some((id, job)),
-                    (None, gate) => drop(threads::blocking(move || gate.work(Some((id, job))))),
+                    (None, gate) => drop(self.workers.run(move || gate.work(Some((id, job))))),
                 },
                 (Listener::Response(flow, sender), Event::Reset(reason)) => {
                     self.reporter.reset(&flow, reason, now);

@@ -117,17 +117,21 @@ pub struct Admission {
     hasher: RandomState,
     reporter: Reporter,
     runtime: Handle,
+    /// Not the shared pool: the allocator keeps freed chunks for each thread that has read some.
+    workers: threads::Pool,
 }
 
 impl Admission {
     /// Starts the timers on the current runtime. They end when the gate is dropped.
     pub fn start(config: AdmissionConfig) -> Arc<Admission> {
         let policy = Policy::new(config.memory_bytes, threads::count().div_ceil(2) as u64);
+        let workers = threads::Pool::new("reader", policy.usage(Pool::Worker).capacity as usize);
         let (throttle, listeners, pins) = Default::default();
         let state = Mutex::new(State { policy, throttle, listeners, pins });
         let (hasher, reporter, runtime) = (<_>::default(), Reporter::new(), Handle::current());
         let writers = throttle::WriterTracker::new(config.clock.now());
-        let admission = Arc::new(Admission { config, state, writers, hasher, reporter, runtime });
+        let admission =
+            Arc::new(Admission { config, state, writers, hasher, reporter, runtime, workers });
         admission.start_timers();
         admission
     }
