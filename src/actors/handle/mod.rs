@@ -1,6 +1,7 @@
 //! What the edges hold: cheap clones that hide the actors' addresses.
 
 pub mod auth;
+mod response_pacer;
 pub mod tree;
 pub mod watch;
 

@@ -1,5 +1,6 @@
 //! A watch stream between the edge and the hub: what is asked, what is told, how much may wait.
 
+use super::response_pacer::ResponsePacer;
 use actix::Message;
 use rusd_base::backpressure::{StreamBuffer, WatchPool};
 use rusd_base::limits::{WATCH_JOIN_BYTES_MAX, WATCH_STREAM_RESPONSES_MAX};
@@ -7,6 +8,7 @@ use rusd_mvcc::watch::{Delivery, Spec, StreamId, WatchRefusal};
 use rusd_obs::metrics::metrics;
 use std::sync::Arc;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
 
 /// The watch id of a progress notice that is for all watchers of a stream.
 pub const EVERY_WATCHER: i64 = -1;
@@ -111,6 +113,9 @@ pub struct Watching {
     /// Taken out of the channel behind events that it could not be joined to.
     held: Option<Notice>,
     buffer: Arc<StreamBuffer>,
+    pacer: ResponsePacer,
+    /// Until then notices gather in the channel.
+    paused_until: Option<Instant>,
 }
 
 impl Watching {
@@ -121,7 +126,8 @@ impl Watching {
         let outlet = Outlet { notices: sender, buffer: buffer.clone() };
         tell(Request { stream, ask: Ask::Open(outlet) });
         metrics().watch_streams.inc();
-        Watching { stream, tell, notices, held: None, buffer }
+        let pacer = ResponsePacer::default();
+        Watching { stream, tell, notices, held: None, buffer, pacer, paused_until: None }
     }
 
     /// The stream's number, unlike that of any other of this member's life.
@@ -162,6 +168,10 @@ impl Watching {
     /// What comes next; `None` when the member stops. Nothing is lost if this is dropped. Events
     /// that have piled up come as one: the slower a client, the fewer its messages.
     pub async fn next(&mut self) -> Option<Notice> {
+        if let Some(until) = self.paused_until {
+            sleep_until(until).await;
+        }
+        self.paused_until = None;
         let notice = match self.held.take() {
             Some(notice) => notice,
             None => self.notices.recv().await?,
@@ -184,6 +194,10 @@ impl Watching {
         }
         delivery.join(later);
         let events = events_in(&delivery);
+        // A wait helps only if the same watchers get one event after another, and have room.
+        if events >= 2 * delivery.items.len() && bytes < WATCH_JOIN_BYTES_MAX {
+            self.paused_until = self.pacer.record(delivery.items.len(), Instant::now());
+        }
         metrics().pending_events.sub(events as i64);
         metrics().events.inc_by(events as u64);
         if self.buffer.remove(responses, bytes) {
