@@ -116,6 +116,13 @@ serve 3
 load --conns=300 --clients=1000 put "${writes[@]}" --total=50000
 load --conns=40 --clients=40 put "${writes[@]}" --total=10000 --rate=2000
 end
+# Kubernetes' traffic: TLS, transactions, large values, previous values, lists and compactions.
+(cd "$root/e2e" && go build -o "$work/judge" ./judge)
+for pace in "--nodes=1000" "--members=1 --unpaced"; do
+  log "learning from: k8s-load $pace"
+  # shellcheck disable=SC2086 # $pace is a list of flags
+  timeout 600 "$work/judge" k8s-load --server "$built" --pods=10000 --seconds=20 $pace >/dev/null
+done
 "$profdata" merge -o "$target/profile" "$work/profile"
 
 log "second build, 3 of 3"

@@ -57,4 +57,8 @@ func runLoad(f *harness.Flags) {
 	fmt.Printf("write p99                  %.2f ms\n", r.WriteP99.Seconds()*1000)
 	fmt.Printf("peak memory                %d MiB\n", r.PeakRSSBytes/mib)
 	fmt.Printf("generator CPU per call     %.4f ms\n", r.PerCall(r.GeneratorCPUSeconds)*1000)
+	// A build that is instrumented for scripts/release.sh writes its profile only when it stops cleanly.
+	for _, m := range cluster {
+		m.Term()
+	}
 }
