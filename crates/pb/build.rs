@@ -30,6 +30,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "lock.proto",
         "election.proto",
         "health.proto",
+        "stats.proto",
     ];
     let mut compiler = protox::Compiler::new(["../../proto"])?;
     compiler.include_source_info(true).include_imports(true).open_files(files)?;

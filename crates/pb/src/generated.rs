@@ -31,3 +31,6 @@ pub mod v3electionpb {
 pub mod health {
     tonic::include_proto!("grpc.health.v1");
 }
+pub mod rusdpb {
+    tonic::include_proto!("rusdpb");
+}

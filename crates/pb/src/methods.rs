@@ -101,6 +101,7 @@ static METHODS: &[Method] = &numbered([
     method("v3electionpb.Election", "Resign", Kind::Unary),
     method("grpc.health.v1.Health", "Check", Kind::Unary),
     method("grpc.health.v1.Health", "Watch", Kind::ServerStream),
+    method("rusdpb.Stats", "Stats", Kind::Unary),
     method("etcdserverpb.KV", "RangeStream", Kind::ServerStream),
 ]);
 
