@@ -63,10 +63,11 @@ def need(program: str, how: str) -> None:
 
 
 def stripped(program: Path, work: Path) -> bytes:
-    """The bytes of the program without symbols; it must start wherever there is a kernel."""
+    """The bytes of the program without debug information; it must start wherever there is a kernel."""
     if "INTERP" in told("readelf", "--program-headers", "--wide", program):
         sys.exit(f"packages: {program} needs a C library to start; scripts/release.sh builds one that does not")
-    run("strip", "--strip-all", "-o", work / "etcd", program)
+    # The symbol table stays: CPU profiles take the names of functions from it.
+    run("strip", "--strip-debug", "-o", work / "etcd", program)
     return (work / "etcd").read_bytes()
 
 

@@ -36,6 +36,7 @@ import (
 	"rusd/e2e/judge/offline"
 	"rusd/e2e/judge/ports"
 	"rusd/e2e/judge/powercut"
+	"rusd/e2e/judge/pprof"
 	"rusd/e2e/judge/randomops"
 	"rusd/e2e/judge/shares"
 	"rusd/e2e/judge/snapshot"
@@ -80,6 +81,7 @@ var commands = []harness.Command{
 	offline.Command,
 	ports.Command,
 	powercut.Command,
+	pprof.Command,
 	randomops.Command,
 	shares.Command,
 	snapshot.Command,

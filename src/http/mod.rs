@@ -5,6 +5,7 @@ pub mod hashkv;
 pub mod health;
 pub mod paths;
 pub mod peer;
+pub mod pprof;
 pub mod text;
 
 pub use client::{AccessControl, ClientHttp, client_router, metrics_router, with_access_control};

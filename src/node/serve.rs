@@ -329,6 +329,11 @@ pub fn clients(
             v2http::Api::new(core.clone(), member.admission.clone(), certificates, stop.clone());
         routes = routes.merge(api.router());
     }
+    // As in etcd, the debug level turns it on too.
+    if config.enable_pprof || config.log.level == rusd_obs::log::Level::Debug {
+        tracing::info!(path = http::pprof::PREFIX, "pprof is enabled");
+        routes = routes.merge(http::pprof::router());
+    }
     if config.enable_grpc_gateway {
         let gateway = Gateway::new(services.clone(), config.max_concurrent_streams, stop);
         routes = routes.merge(gateway.router());

@@ -260,7 +260,6 @@ const NO_PROXY: Effect = Effect::AcceptedWithoutEffect("the v2 proxy is not impl
 const PROXY_REFUSED: Effect = Effect::AcceptedWithoutEffect(
     "there is no v2 proxy; a start as one ends unless the directory is a member's",
 );
-const NO_PPROF: Effect = Effect::AcceptedWithoutEffect("there is no Go runtime to profile");
 const CHECKPOINTS: Effect =
     Effect::AcceptedWithoutEffect("the database file follows at its own pace");
 const CLIENT_PINGS: Effect = Effect::AcceptedWithoutEffect(
@@ -402,7 +401,7 @@ pub const FLAGS: &[Flag] = &[
     f(AUTH, "bcrypt-cost", Uint, "10", W, "Cost of hashing a password, 4 to 31."),
     f(AUTH, "auth-token-ttl", Uint, "300", W, "Seconds that a token lives."),
 
-    f(MONITORING, "enable-pprof", Bool, "false", NO_PPROF, "Serve runtime profiles under /debug/pprof/."),
+    f(MONITORING, "enable-pprof", Bool, "false", W, "Serve CPU profiles at /debug/pprof/profile on the client ports."),
     f(MONITORING, "metrics", Text, "basic", W, "Detail of the metrics: basic, or extensive with latency histograms."),
     f(MONITORING, "listen-metrics-urls", Urls(""), "", W, "More addresses for /metrics and /health; https uses the client certificate."),
 
@@ -479,6 +478,9 @@ pub const USAGE: &str = "Usage:
 
   rusd check DATA-DIR | SNAPSHOT-FILE | --endpoints URLS
     Check a stopped member, a snapshot or a running cluster. rusd check-data is an alias.
+
+  rusd top [--once] [--endpoints URLS]
+    Show which clients and keys load a cluster.
 
   rusd du DATA-DIR | SNAPSHOT-FILE | --endpoints URLS
     Show what fills the store of any etcd, by key prefix.

@@ -70,14 +70,14 @@ mod tests {
     #[test]
     fn startup_log_names_each_flag_without_effect() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, "enable-pprof: true").unwrap();
+        std::fs::write(&file, "backend-batch-interval: 5000000").unwrap();
         let with_file = format!("--config-file={}", file.path().display());
         let gate = "--feature-gates=TxnModeWriteWithSharedBuffer=false";
         let env = [("ETCD_BACKEND_BATCH_LIMIT", "5")];
         for (word, flags) in [
-            ("--enable-pprof", ["--enable-pprof", "--backend-batch-limit"]),
+            ("--backend-batch-interval=5s", ["--backend-batch-interval", "--backend-batch-limit"]),
             (gate, ["--feature-gates=TxnModeWriteWithSharedBuffer", "--backend-batch-limit"]),
-            (&with_file, ["--enable-pprof", "ETCD_BACKEND_BATCH_LIMIT"]),
+            (&with_file, ["--backend-batch-interval", "ETCD_BACKEND_BATCH_LIMIT"]),
         ] {
             let text = log(&[word], &env);
             assert_eq!(text.matches("flag has no effect").count(), 2, "{text}");

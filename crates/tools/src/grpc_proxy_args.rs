@@ -23,7 +23,7 @@ pub const GRPC_PROXY: Program = Program {
         Opt("dial-keepalive-timeout", Kind::Duration, "20s", "how long a member may take to answer a ping"),
         Opt("discovery-srv", Kind::Text, "", "DNS domain whose records name the members"),
         Opt("discovery-srv-name", Kind::Text, "", "suffix of the service's name in those records"),
-        Opt("enable-pprof", Kind::Bool, "false", "no effect: there is no Go runtime to profile"),
+        Opt("enable-pprof", Kind::Bool, "false", "no effect: only members serve profiles"),
         Opt("endpoints", Kind::List, "127.0.0.1:2379", "members of the cluster, with commas"),
         Opt("endpoints-auto-sync-interval", Kind::Duration, "0s", "how often the members are asked for their endpoints (0 for never)"),
         Opt("experimental-enable-grpc-logging", Kind::Bool, "false", "log each call, as --debug does"),

@@ -340,6 +340,7 @@ impl Config {
             max_snapshots: count("max-snapshots"),
             max_wals: count("max-wals"),
             enable_grpc_gateway: v.bool("enable-grpc-gateway"),
+            enable_pprof: v.bool("enable-pprof"),
             grpc_keepalive_interval: time("grpc-keepalive-interval"),
             grpc_keepalive_timeout: time("grpc-keepalive-timeout"),
             socket_reuse_port: v.bool("socket-reuse-port"),

@@ -72,6 +72,7 @@ pub struct Config {
     /// Log files to keep; 0: all.
     pub max_wals: usize,
     pub enable_grpc_gateway: bool,
+    pub enable_pprof: bool,
     /// Interval of the server's pings; zero: the default of both.
     pub grpc_keepalive_interval: Duration,
     /// How long a ping may stay unanswered; zero: the default of both.
