@@ -64,6 +64,7 @@ fn main() {
             }
         },
         Command::Du(options) => rusd_tools::du::run(&options),
+        Command::Top(options) => rusd_tools::top::run(&options),
         Command::History(history) => rusd_tools::history::run(&history),
         Command::GrpcProxy { config, running } => {
             match rusd::grpcproxy::command::run(&config, &running) {

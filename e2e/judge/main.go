@@ -41,6 +41,7 @@ import (
 	"rusd/e2e/judge/shares"
 	"rusd/e2e/judge/snapshot"
 	"rusd/e2e/judge/soak"
+	"rusd/e2e/judge/top"
 	"rusd/e2e/judge/upgrade"
 	v2 "rusd/e2e/judge/v2"
 	"rusd/e2e/judge/watch"
@@ -86,6 +87,7 @@ var commands = []harness.Command{
 	shares.Command,
 	snapshot.Command,
 	soak.Command,
+	top.Command,
 	upgrade.Command,
 	v2.Command,
 	watch.Command,

@@ -22,6 +22,7 @@ var short = []struct{ name, flags string }{
 	{"http1", "--connections 500"},
 	{"ports", ""},
 	{"du", "--only 3.5"},
+	{"top", "--only view"},
 	{"pprof", "--profiles 2"},
 	{"badinput", "--only bytes"},
 	{"kill", "--rounds 10"},

@@ -7,6 +7,7 @@ use crate::grpc_proxy_args::{self, GrpcProxyConfig};
 use crate::help;
 use crate::history::args::{self as history, History};
 use crate::pflag::Stop;
+use crate::top::{self, TopOptions};
 use jiff::tz::TimeZone;
 use rusd_base::clock::{Clock, SystemClock};
 use rusd_base::release::Release;
@@ -40,6 +41,8 @@ pub enum Command {
     CheckCluster(ConnectOptions),
     /// Show what fills a store.
     Du(Box<DuOptions>),
+    /// Show what loads a cluster.
+    Top(Box<TopOptions>),
     /// Carry connections to the members.
     Gateway {
         config: GatewayConfig,
@@ -62,6 +65,7 @@ pub fn parse(args: &[String], env: &[(String, String)], default_host: DefaultHos
     let (parsed, usage_error_code) = match args.get(1).map(String::as_str) {
         Some("check" | "check-data") => (check::parse(rest, env).map(Command::from), UNCHECKED),
         Some("du") => (du::parse(rest, env).map(Box::new).map(Command::Du), 1),
+        Some("top") => (top::parse(rest, env).map(Box::new).map(Command::Top), 1),
         Some("gateway") => {
             let command = |config| Command::Gateway { config, running: running(args) };
             (gateway::gateway(rest).map(command), 1)

@@ -1,10 +1,11 @@
-//! rusd's commands other than the server: `check`, `du`, `history` and `gateway`, and the command
-//! line that chooses among them. They parse arguments, print, and return an exit code. They never
-//! start a member or write to a member's data directory.
+//! rusd's commands other than the server: `check`, `du`, `top`, `history` and `gateway`, and the
+//! command line that chooses among them. They parse arguments, print, and return an exit code. They
+//! never start a member or write to a member's data directory.
 
 pub mod check;
 mod command;
 pub mod daemon;
+mod display;
 pub mod du;
 pub mod etcdctl_flags;
 pub mod gateway;
@@ -13,5 +14,6 @@ mod help;
 pub mod history;
 pub mod pflag;
 pub mod srv_discovery;
+pub mod top;
 
 pub use command::{Command, parse};

@@ -3,6 +3,7 @@
 use super::DuOptions;
 use super::scan::{KeyUsage, StoreUsage};
 use super::tree::{PrefixNode, largest_keys};
+use crate::display::{printable, size};
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 
@@ -13,27 +14,6 @@ const LARGEST_KEYS: usize = 10;
 const TEXT_CHILDREN_MAX: usize = 10;
 /// The page leaves out prefixes with less than this fraction of the bytes, which bounds its size.
 const HTML_SHARE_MIN: u64 = 5_000;
-
-/// A key as printable ASCII, from which its bytes can be recovered: others are `\xNN`.
-fn printable(key: &[u8]) -> String {
-    let mut text = String::with_capacity(key.len());
-    for &byte in key {
-        let _ = match byte {
-            b' '..=b'~' if byte != b'\\' => text.write_char(byte.into()),
-            _ => write!(text, "\\x{byte:02x}"),
-        };
-    }
-    text
-}
-
-fn size(bytes: u64) -> String {
-    let units = ["KiB", "MiB", "GiB", "TiB"].into_iter().zip(1..);
-    let unit = units.filter(|(_, power)| bytes >> (10 * power) > 0).last();
-    unit.map_or_else(
-        || format!("{bytes} B"),
-        |(unit, power)| format!("{:.1} {unit}", bytes as f64 / (1u64 << (10 * power)) as f64),
-    )
-}
 
 fn tree<'a>(usage: &'a StoreUsage, options: &'a DuOptions, depth: usize) -> PrefixNode<'a> {
     PrefixNode::build(options.prefix.as_bytes(), &usage.keys, options.depth.unwrap_or(depth))

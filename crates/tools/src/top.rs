@@ -1,0 +1,69 @@
+//! `rusd top`: shows which clients and keys load a cluster, from each member's statistics service.
+//!
+//! `monitor` polls the members, and `member` holds what each has reported. `rates` turns two
+//! responses into rates, and `views` adds those up into one `table` per view. `screen` draws the
+//! tables for `live`, and `report` prints them once.
+
+mod args;
+mod live;
+mod member;
+mod monitor;
+mod rates;
+mod report;
+mod screen;
+mod table;
+mod views;
+
+pub use args::TopOptions;
+pub(crate) use args::parse;
+
+use monitor::ClusterMonitor;
+use std::io::{ErrorKind, IsTerminal as _, Write as _, stderr, stdin, stdout};
+use views::View;
+
+/// Runs the command. Returns the exit code, which is 1 if no member reported.
+pub fn run(options: &TopOptions) -> i32 {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let result = runtime.map_err(|error| error.to_string()).and_then(|runtime| {
+        let result = tokio::task::LocalSet::new().block_on(&runtime, try_run(options));
+        // A DNS lookup that hangs must not delay the exit.
+        runtime.shutdown_background();
+        result
+    });
+    let Err(error) = result else { return 0 };
+    let _ = writeln!(stderr(), "Error: {error}");
+    1
+}
+
+async fn try_run(options: &TopOptions) -> Result<(), String> {
+    if options.is_once {
+        return print_once(options).await;
+    }
+    if !stdin().is_terminal() || !stdout().is_terminal() {
+        return Err("the live view needs a terminal; use --once".to_owned());
+    }
+    live::run(options).await
+}
+
+async fn print_once(options: &TopOptions) -> Result<(), String> {
+    let views = options.view.map_or(View::ALL.to_vec(), |view| vec![view]);
+    let sections = views.iter().filter_map(|view| view.section()).collect();
+    let monitor = ClusterMonitor::start(&options.connection, options.interval, sections).await?;
+    let members = monitor.first_results().await;
+    member::require_a_report(&members)?;
+    for problem in members.iter().filter_map(member::MemberStatus::problem) {
+        let _ = writeln!(stderr(), "Warning: not counted: {problem}");
+    }
+    let mut tables = Vec::from_iter(views.iter().map(|it| (*it, it.table(&members, options.sort))));
+    tables.iter_mut().for_each(|(_, table)| table.truncate(options.limit));
+    let text = match options.is_json {
+        true => {
+            format!("{}\n", report::json(&tables, &View::Members.table(&members, options.sort)))
+        }
+        false => report::text(&tables),
+    };
+    match stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.to_string()),
+        _ => Ok(()),
+    }
+}

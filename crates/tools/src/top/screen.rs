@@ -1,0 +1,210 @@
+//! The live view's layout and keys. From the top: the members, the names of the views, the chosen
+//! view, what the selected row had no room for, and the keys.
+
+use super::member::MemberStatus;
+use super::rates::SortKey;
+use super::table::{Cell, Table};
+use super::views::View;
+use ratatui::Frame;
+use ratatui::crossterm::event::KeyCode;
+use ratatui::layout::{Constraint, Layout, Rect};
+use ratatui::style::{Style, Stylize as _};
+use ratatui::text::{Line, Span};
+use ratatui::widgets::{Paragraph, Wrap};
+
+/// Members above the view. Those with a problem come first; the members view has all.
+const MEMBERS_SHOWN_MAX: usize = 5;
+const DETAIL_LINES: u16 = 3;
+/// Text is shortened down to this width before a column is left out.
+const TEXT_WIDTH_MIN: usize = 22;
+/// Numbers get this width even while they are shorter, so that columns do not move.
+const NUMBER_WIDTH_MIN: usize = 5;
+const PAGE_ROWS: usize = 10;
+const HELP: &str = "q quit  1-8, tab: view  up, down: row  s sort  p pause";
+
+/// The choices that the user has made with the keyboard.
+pub struct ScreenState {
+    pub view: View,
+    pub sort: SortKey,
+    pub is_paused: bool,
+    /// Index of the selected row.
+    selected: usize,
+}
+
+impl ScreenState {
+    pub fn new(view: View, sort: SortKey) -> ScreenState {
+        ScreenState { view, sort, is_paused: false, selected: 0 }
+    }
+
+    pub fn press(&mut self, key: KeyCode) {
+        match key {
+            KeyCode::Char(digit @ '1'..='8') => self.open(View::ALL[digit as usize - '1' as usize]),
+            KeyCode::Tab | KeyCode::Right => self.open(next(View::ALL.iter(), self.view)),
+            KeyCode::BackTab | KeyCode::Left => self.open(next(View::ALL.iter().rev(), self.view)),
+            KeyCode::Char('s') => self.sort = next(SortKey::ALL.iter(), self.sort),
+            KeyCode::Char('p' | ' ') => self.is_paused = !self.is_paused,
+            KeyCode::Down | KeyCode::Char('j') => self.selected += 1,
+            KeyCode::Up | KeyCode::Char('k') => self.selected = self.selected.saturating_sub(1),
+            KeyCode::PageDown => self.selected += PAGE_ROWS,
+            KeyCode::PageUp => self.selected = self.selected.saturating_sub(PAGE_ROWS),
+            KeyCode::Home => self.selected = 0,
+            _ => {}
+        }
+    }
+
+    /// Ends a pause, since the paused responses may lack the view's section.
+    fn open(&mut self, view: View) {
+        (self.view, self.selected, self.is_paused) = (view, 0, false);
+    }
+
+    pub fn draw(&mut self, frame: &mut Frame<'_>, members: &[MemberStatus]) {
+        let shown = members.len().min(MEMBERS_SHOWN_MAX) as u16;
+        let [header, tabs, note, body, detail, help] = Layout::vertical([
+            Constraint::Length(shown + 2),
+            Constraint::Length(1),
+            Constraint::Length(1),
+            Constraint::Fill(1),
+            Constraint::Length(DETAIL_LINES),
+            Constraint::Length(1),
+        ])
+        .areas(frame.area());
+        draw_members(frame, header, members, self.sort);
+        let names = View::ALL.iter().zip(1..).flat_map(|(view, number)| {
+            let name = Span::from(format!("{number}:{}", view.name()));
+            [if *view == self.view { name.reversed() } else { name }, Span::from(" ")]
+        });
+        frame.render_widget(Line::from_iter(names), tabs);
+        let table = self.view.table(members, self.sort);
+        let paused = if self.is_paused { "PAUSED  " } else { "" };
+        frame.render_widget(Line::from(vec![paused.bold(), table.note.as_str().dim()]), note);
+        frame.render_widget(HELP.dim(), help);
+        let has_section = |it: &MemberStatus| {
+            it.interval().is_some() && self.view.section().is_none_or(|s| it.sections.contains(&s))
+        };
+        match table.rows.is_empty() {
+            false => self.draw_rows(frame, body, detail, &table),
+            true if members.iter().any(has_section) => frame.render_widget("(none)", body),
+            true => frame.render_widget("(waiting for the members)", body),
+        }
+    }
+
+    fn draw_rows(&mut self, frame: &mut Frame<'_>, body: Rect, detail: Rect, table: &Table) {
+        self.selected = self.selected.min(table.rows.len() - 1);
+        let widths = fit_columns(table, body.width.into());
+        let height = usize::from(body.height.saturating_sub(1)).max(1);
+        let first = self.selected / height * height;
+        let mut lines = vec![Line::from(table.line(&table.titles, &widths, " ")).bold()];
+        for (index, row) in table.rows.iter().enumerate().skip(first).take(height) {
+            let line = Line::from(row_text(table, row, &widths));
+            lines.push(if index == self.selected { line.reversed() } else { line });
+        }
+        frame.render_widget(Paragraph::new(lines), body);
+        let cells = table.titles.iter().zip(&table.rows[self.selected]).enumerate();
+        let hidden = cells
+            .filter(|(at, (_, cell))| widths.get(*at).is_none_or(|it| cell.text().len() > *it))
+            .flat_map(|(_, (title, cell))| [title.dim(), format!(" {}  ", cell.text()).into()]);
+        let hidden = Paragraph::new(Line::from_iter(hidden)).wrap(Wrap { trim: true });
+        frame.render_widget(hidden, detail);
+    }
+}
+
+/// The item after `current`, or the first one after the last.
+fn next<'a, T: Copy + PartialEq + 'a>(all: impl Iterator<Item = &'a T> + Clone, current: T) -> T {
+    let mut following = all.clone().chain(all).skip_while(|item| **item != current);
+    following.nth(1).copied().unwrap_or(current)
+}
+
+fn draw_members(frame: &mut Frame<'_>, area: Rect, members: &[MemberStatus], sort: SortKey) {
+    let has_problem = |member: &MemberStatus| member.error.is_some() || member.is_overdue;
+    let mut shown = members.to_vec();
+    if shown.len() > MEMBERS_SHOWN_MAX {
+        shown.sort_by_key(|member| !has_problem(member));
+        shown.truncate(MEMBERS_SHOWN_MAX);
+    }
+    let table = View::Members.table(&shown, sort);
+    let widths = fit_columns(&table, area.width.into());
+    let mut lines = vec![Line::from(table.line(&table.titles, &widths, " ")).bold()];
+    for (member, row) in shown.iter().zip(&table.rows) {
+        let style = if has_problem(member) { Style::new().red().bold() } else { Style::new() };
+        lines.push(Line::styled(row_text(&table, row, &widths), style));
+    }
+    if members.len() > shown.len() {
+        lines.push(Line::from(format!("({} more)", members.len() - shown.len())).dim());
+    }
+    frame.render_widget(Paragraph::new(lines), area);
+}
+
+/// The widths of as many leading columns as fit into `space`, with one blank between two.
+fn fit_columns(table: &Table, space: usize) -> Vec<usize> {
+    let needed = table.widths();
+    let mut widths = Vec::new();
+    let mut free = space + 1;
+    for (column, needed) in needed.iter().copied().enumerate() {
+        let width = match table.is_numeric(column) {
+            true => needed.max(NUMBER_WIDTH_MIN),
+            false => needed.min(TEXT_WIDTH_MIN),
+        };
+        let Some(rest) = free.checked_sub(width + 1) else { break };
+        widths.push(width);
+        free = rest;
+    }
+    for (width, needed) in widths.iter_mut().zip(needed) {
+        let extra = needed.saturating_sub(*width).min(free);
+        *width += extra;
+        free -= extra;
+    }
+    widths
+}
+
+fn row_text(table: &Table, row: &[Cell], widths: &[usize]) -> String {
+    let texts = row.iter().zip(widths).map(|(cell, width)| shorten(cell.text(), *width));
+    table.line(&Vec::from_iter(texts), widths, " ")
+}
+
+/// Cuts the middle out of ASCII `text`, since keys tend to differ at both ends.
+fn shorten(text: &str, width: usize) -> String {
+    if text.len() <= width {
+        return text.to_owned();
+    }
+    let kept = width.saturating_sub(1);
+    format!("{}~{}", &text[..kept / 2], &text[text.len() - kept.div_ceil(2)..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::views::tests::member;
+    use super::*;
+    use ratatui::Terminal;
+    use ratatui::backend::TestBackend;
+
+    fn drawn(state: &mut ScreenState, members: &[MemberStatus], size: (u16, u16)) -> String {
+        let mut terminal = Terminal::new(TestBackend::new(size.0, size.1)).unwrap();
+        terminal.draw(|frame| state.draw(frame, members)).unwrap();
+        terminal.backend().to_string()
+    }
+
+    #[test]
+    fn the_selected_row_stays_visible_and_is_shown_in_full() {
+        let name = |number| format!("/registry/example.com/widgets-of-a-long-name-{number:02}/");
+        let members = Vec::from_iter((1..=30).map(|number| member(&name(number), 100 - number)));
+        let mut state = ScreenState::new(View::Prefixes, SortKey::Calls);
+        (0..5).for_each(|_| state.press(KeyCode::PageDown));
+        let screen = drawn(&mut state, &members, (80, 24));
+        assert!(screen.contains(&format!("PREFIX {}", name(30))), "{screen}");
+        assert!(screen.contains("8:members") && screen.contains("(25 more)"), "{screen}");
+    }
+
+    #[test]
+    fn every_view_is_drawn_at_any_size() {
+        let members = [member(&"k".repeat(300), 1)];
+        let mut state = ScreenState::new(View::Prefixes, SortKey::Time);
+        for view in View::ALL {
+            assert_eq!(state.view, view);
+            for size in [(0, 0), (1, 1), (20, 3), (5, 40)] {
+                drawn(&mut state, &members, size);
+            }
+            assert!(drawn(&mut state, &members, (300, 60)).contains("q quit"));
+            state.press(KeyCode::Tab);
+        }
+    }
+}
