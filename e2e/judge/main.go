@@ -15,6 +15,7 @@ import (
 	"rusd/e2e/judge/check"
 	"rusd/e2e/judge/crowd"
 	"rusd/e2e/judge/damage"
+	"rusd/e2e/judge/dashboard"
 	"rusd/e2e/judge/diff"
 	"rusd/e2e/judge/discovery"
 	"rusd/e2e/judge/door"
@@ -58,6 +59,7 @@ var commands = []harness.Command{
 	check.Command,
 	crowd.Command,
 	damage.Command,
+	dashboard.Command,
 	diff.Command,
 	discovery.Command,
 	door.Command,

@@ -24,6 +24,7 @@ var short = []struct{ name, flags string }{
 	{"du", "--only 3.5"},
 	{"top", "--only view"},
 	{"pprof", "--profiles 2"},
+	{"dashboard", ""},
 	{"badinput", "--only bytes"},
 	{"kill", "--rounds 10"},
 	{"door", "--swaps 3"},
