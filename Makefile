@@ -23,7 +23,7 @@ export RUST_TEST_THREADS
 .DEFAULT_GOAL := help
 .PHONY: help build release packages installs operations check test unit it sim e2e diff deploy-test \
 	kill mixed chaos swap-test random-ops power-cut e2e-run e2e-short clients patroni kubernetes kubernetes-storage \
-	bench fuzz cluster run fmt lint fix verify clean ci field door judge judges
+	incidents inspection-test bench fuzz cluster run fmt lint fix verify clean ci field door judge judges
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -86,6 +86,12 @@ random-ops: ## Random restarts, swaps, membership changes, full disks, copies an
 
 power-cut: ## Power cuts on ext4 and XFS lose no acknowledged write: SEED= ARGS="--cuts 300", as root
 	scripts/judge.sh power-cut --seed $(SEED) $(ARGS)
+
+incidents: ## Ten incidents under the Kubernetes workload; one command must name each cause: ARGS="--show --only hot"
+	scripts/judge.sh incidents $(ARGS)
+
+inspection-test: ## rusd top in tmux, rusd du, CPU profiles under load, and the Grafana dashboard
+	for test in top du pprof dashboard; do scripts/judge.sh $$test || exit 1; done
 
 e2e-run: ## One end-to-end test: NAME=watch ARGS=; without a name, lists them
 	scripts/judge.sh $(NAME) $(ARGS)

@@ -26,6 +26,7 @@ import (
 	"rusd/e2e/judge/history"
 	"rusd/e2e/judge/http1"
 	"rusd/e2e/judge/importing"
+	"rusd/e2e/judge/incidents"
 	"rusd/e2e/judge/join"
 	"rusd/e2e/judge/k8sload"
 	"rusd/e2e/judge/kill"
@@ -70,6 +71,7 @@ var commands = []harness.Command{
 	history.Command,
 	http1.Command,
 	importing.Command,
+	incidents.Command,
 	join.Command,
 	k8sload.Command,
 	kill.Command,

@@ -1,0 +1,203 @@
+// Package incidents plants faults on top of the Kubernetes workload, and checks that one command names each cause.
+package incidents
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"rusd/e2e/harness"
+	"rusd/e2e/step"
+	"rusd/e2e/workload/k8s"
+)
+
+var Command = harness.Command{
+	Name:     "incidents",
+	Help:     "ten incidents on top of the Kubernetes workload: one command names each cause within 10 s",
+	Programs: []harness.Program{{Flag: "rusd", Binary: "failpoints", Usage: "rusd, built with its failpoints"}},
+	Run:      run,
+}
+
+const (
+	// diagnosisLimit is the time from an incident's beginning until the command must have named its cause.
+	diagnosisLimit = 10 * time.Second
+	// warmUp lets the workload fill the statistics before an incident begins.
+	warmUp = 2 * time.Second
+	// runSlice is the length of one run of the workload, which is repeated until the incident is diagnosed.
+	runSlice = 3 * time.Second
+	// shownLines is how much of a command's text output --show prints.
+	shownLines = 12
+)
+
+// An incident is a fault, and the command that reveals it.
+type incident struct {
+	name string
+	// culprit is the name in the certificate of the client that causes it.
+	culprit string
+	// failpoints are set on the member m2.
+	failpoints string
+	// cause runs once if pause is zero, and otherwise in a loop with that pause.
+	cause func(ctx context.Context, conn *grpc.ClientConn, round int)
+	pause time.Duration
+	// command is rusd's arguments. Without any, auditKey is looked up in the audit logs instead.
+	command, auditKey string
+	// rows is the field of the command's JSON output whose first row must name the cause.
+	rows string
+	// want has values that the row must have, by paths such as "client.common_name".
+	want map[string]any
+	// holds is a further condition on the row.
+	holds func(row) bool
+}
+
+// A row is one JSON object of a command's output.
+type row map[string]any
+
+func (r row) at(path string) any {
+	var value any = map[string]any(r)
+	for _, field := range strings.Split(path, ".") {
+		object, _ := value.(map[string]any)
+		value = object[field]
+	}
+	return value
+}
+
+func (r row) number(path string) float64 {
+	number, _ := r.at(path).(float64)
+	return number
+}
+
+func run(f *harness.Flags) {
+	cases := f.Cases()
+	nodes := f.Int("nodes", 300, "Kubernetes nodes of the workload")
+	show := f.Bool("show", false, "print each command and the first lines of its output")
+	f.Parse()
+	for _, i := range incidents {
+		cases.Run(i.name, func() { i.play(f.Rusd, k8s.Config{Nodes: *nodes, Pods: pods}, *show) })
+	}
+	cases.End()
+}
+
+func auditLog(member *harness.Node) string { return filepath.Join(member.Cwd, member.Name+".audit") }
+
+func (i incident) play(rusd string, config k8s.Config, show bool) {
+	members := harness.Cluster(k8s.ClusterOptions(rusd, 3))
+	defer harness.Discard(members)
+	for _, member := range members {
+		member.Args = append(member.Args, "--audit-log", auditLog(member))
+	}
+	if i.failpoints != "" {
+		members[1].Env = append(members[1].Env, "FAILPOINTS="+i.failpoints)
+	}
+	step.Must(harness.StartAll(members, 30*time.Second))
+	load := k8s.Start(members, config)
+	defer load.Close()
+	load.Run(warmUp)
+
+	ctx, end := context.WithCancel(context.Background())
+	defer end()
+	workload := background(func() {
+		for ctx.Err() == nil {
+			load.Run(runSlice)
+		}
+	})
+	began := time.Now()
+	cause := background(func() { i.plant(ctx, members[2]) })
+	err := harness.Eventually(diagnosisLimit, func() error { return i.check(i.diagnose(members)) })
+	elapsed := time.Since(began)
+	if show && err == nil {
+		lines := strings.Split(strings.TrimSpace(string(i.output(members))), "\n")
+		fmt.Printf("\n$ %s\n%s\n", i.commandLine(), strings.Join(lines[:min(len(lines), shownLines)], "\n"))
+	}
+	end()
+	step.Must(<-cause)
+	step.Must(<-workload)
+	step.Must(err)
+	if elapsed > diagnosisLimit {
+		step.Failf("the cause was named only after %v", elapsed)
+	}
+	fmt.Printf("     %.1f s: %s\n", elapsed.Seconds(), i.commandLine())
+}
+
+func background(steps func()) <-chan error {
+	result := make(chan error, 1)
+	go func() { result <- step.Try(steps) }()
+	return result
+}
+
+func (i incident) plant(ctx context.Context, member *harness.Node) {
+	if i.cause == nil {
+		return
+	}
+	conn := member.Keep(step.Get(harness.ClientCert(member.TLS, i.culprit)))
+	i.cause(ctx, conn, 0)
+	for round := 1; i.pause > 0 && ctx.Err() == nil; round++ {
+		time.Sleep(i.pause)
+		i.cause(ctx, conn, round)
+	}
+}
+
+func (i incident) commandLine() string {
+	if i.command == "" {
+		return "grep -h " + i.auditKey + " *.audit"
+	}
+	return "rusd " + i.command
+}
+
+// output runs the incident's command against the first member.
+func (i incident) output(members []*harness.Node, flags ...string) []byte {
+	if i.command == "" {
+		// Finding nothing is no error: the line may not be written yet.
+		out, _ := exec.Command("grep", "-h", i.auditKey, auditLog(members[0]), auditLog(members[1]), auditLog(members[2])).Output()
+		return out
+	}
+	member := members[0]
+	file := func(flag string) string { return member.Args[slices.Index(member.Args, flag)+1] }
+	command := exec.Command(member.Bin, append(strings.Fields(i.command), flags...)...)
+	command.Env = []string{"TMPDIR=" + harness.TempDir(), "ETCDCTL_ENDPOINTS=https://" + member.Addr,
+		"ETCDCTL_CACERT=" + file("--trusted-ca-file"), "ETCDCTL_CERT=" + file("--cert-file"), "ETCDCTL_KEY=" + file("--key-file")}
+	out, err := command.CombinedOutput()
+	if err != nil {
+		step.Failf("%s: %v: %s", i.commandLine(), err, out)
+	}
+	return out
+}
+
+// diagnose returns the first row of the command's output, or nil if there is none.
+func (i incident) diagnose(members []*harness.Node) row {
+	var report row
+	out := i.output(members, "-w", "json")
+	if len(out) == 0 {
+		return nil
+	}
+	if err := json.NewDecoder(strings.NewReader(string(out))).Decode(&report); err != nil {
+		step.Failf("%s: %v: %s", i.commandLine(), err, out)
+	}
+	if i.rows == "" {
+		return report
+	}
+	rows, _ := report.at(i.rows).([]any)
+	if len(rows) == 0 {
+		return nil
+	}
+	first, _ := rows[0].(map[string]any)
+	return first
+}
+
+func (i incident) check(first row) error {
+	for path, want := range i.want {
+		if got := first.at(path); fmt.Sprint(got) != fmt.Sprint(want) {
+			return fmt.Errorf("%s: %s is %v, not %v, in the first row: %v", i.commandLine(), path, got, want, first)
+		}
+	}
+	if i.holds != nil && !i.holds(first) {
+		return fmt.Errorf("%s: the first row does not show the cause: %v", i.commandLine(), first)
+	}
+	return nil
+}
