@@ -4,6 +4,7 @@
 //! by prefix, and `report` prints the result.
 
 mod args;
+mod download;
 mod report;
 mod scan;
 mod source;
@@ -26,7 +27,8 @@ pub fn run(options: &DuOptions) -> i32 {
 
 fn try_run(options: &DuOptions) -> Result<(), String> {
     let mut bar = Bar::new(SystemClock.now());
-    let database = source::open(&options.source)?;
+    let progress = |done, total| bar.show(SystemClock.now(), "downloading", done, total);
+    let database = source::open(&options.source, progress)?;
     if let Some(warning) = &database.warning {
         let _ = writeln!(stderr(), "Warning: {warning}");
     }

@@ -40,6 +40,7 @@ func run(f *harness.Flags) {
 	cases.Run("the terminal is restored", func() { exits(f.Rusd) })
 	cases.Run("users", func() { users(f.Rusd) })
 	cases.Run("etcd", func() { againstEtcd(f.Rusd, f.Etcd) })
+	cases.Run("du shows its download", func() { duProgress(f.Rusd) })
 	cases.End()
 }
 

@@ -1,5 +1,6 @@
 //! Gets the database file of a snapshot, a data directory or a running cluster.
 
+use super::download;
 use super::scan::FileSize;
 use rusd_client::ConnectOptions;
 use rusd_storage::{import, wal};
@@ -26,10 +27,11 @@ pub struct DatabaseFile {
     pub warning: Option<String>,
 }
 
-pub fn open(source: &StoreSource) -> Result<DatabaseFile, String> {
+/// `progress` gets the bytes of a download, so far and in all.
+pub fn open(source: &StoreSource, progress: impl FnMut(u64, u64)) -> Result<DatabaseFile, String> {
     match source {
         StoreSource::Path(path) => open_path(path),
-        StoreSource::Cluster(options) => download(options),
+        StoreSource::Cluster(options) => download(options, progress),
     }
 }
 
@@ -61,12 +63,15 @@ fn unapplied_entries(data_dir: &Path, database: &File) -> Option<String> {
     }
 }
 
-fn download(options: &ConnectOptions) -> Result<DatabaseFile, String> {
+fn download(
+    options: &ConnectOptions,
+    mut progress: impl FnMut(u64, u64),
+) -> Result<DatabaseFile, String> {
     let scratch = std::env::var_os("TMPDIR").filter(|dir| !dir.is_empty());
     let scratch = scratch.map_or_else(|| PathBuf::from(SCRATCH_DIR), PathBuf::from);
     let mut errors = Vec::new();
     for endpoint in &options.endpoints {
-        match rusd_history::record::download_snapshot(options, endpoint, &scratch) {
+        match download::snapshot(options, endpoint, &scratch, &mut progress) {
             Ok((file, status)) => {
                 let (total, in_use) = (status.db_size as u64, status.db_size_in_use as u64);
                 let size = Some(FileSize { total, free: total.saturating_sub(in_use) });

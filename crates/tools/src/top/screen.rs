@@ -180,7 +180,7 @@ mod tests {
     fn drawn(state: &mut ScreenState, members: &[MemberStatus], size: (u16, u16)) -> String {
         let mut terminal = Terminal::new(TestBackend::new(size.0, size.1)).unwrap();
         terminal.draw(|frame| state.draw(frame, members)).unwrap();
-        terminal.backend().to_string()
+        terminal.backend().buffer().content().iter().map(|cell| cell.symbol()).collect()
     }
 
     #[test]
