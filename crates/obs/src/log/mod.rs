@@ -17,6 +17,7 @@ mod writer;
 pub use deferred_line::Note;
 pub use event::Json;
 pub use level::Level;
+pub(crate) use sink::RotatingFile;
 pub use sink::Rotation;
 
 use event::JsonLayer;

@@ -10,6 +10,7 @@ use jiff::tz::TimeZone;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
@@ -111,7 +112,10 @@ fn shrink(path: &Path) -> io::Result<()> {
     to.push(COMPRESSED);
     let written = (|| {
         let mut from = File::open(path)?;
-        let mut gzip = GzEncoder::new(File::create(&to)?, Compression::default());
+        // The copy of an audit log must not be readable for others while it is written.
+        let mut options = File::options();
+        options.write(true).create(true).truncate(true).mode(from.metadata()?.mode());
+        let mut gzip = GzEncoder::new(options.open(&to)?, Compression::default());
         io::copy(&mut from, &mut gzip)?;
         gzip.finish()?.set_permissions(from.metadata()?.permissions())
     })();

@@ -6,8 +6,12 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::SyncSender;
+
+/// Permissions of a new log file, before the umask.
+const LOG_FILE_MODE: u32 = 0o666;
 
 /// When a log file is renamed and a new one begun.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -56,17 +60,19 @@ impl Sink {
 pub(super) fn open(path: &str, rotation: Option<&Rotation>) -> io::Result<Sink> {
     Ok(match rotation {
         Some(rotation) => Sink::Rotating(Mutex::new(RotatingFile::open(path, rotation.clone())?)),
-        None => Sink::File(append(Path::new(path))?),
+        None => Sink::File(append(Path::new(path), LOG_FILE_MODE)?),
     })
 }
 
-fn append(path: &Path) -> io::Result<File> {
-    OpenOptions::new().append(true).create(true).open(path)
+fn append(path: &Path, mode: u32) -> io::Result<File> {
+    OpenOptions::new().append(true).create(true).mode(mode).open(path)
 }
 
 /// A log file that is renamed when it has grown too large.
-pub(super) struct RotatingFile {
+pub(crate) struct RotatingFile {
     path: PathBuf,
+    /// Permissions of each new file.
+    mode: u32,
     file: File,
     size: u64,
     size_max: u64,
@@ -77,11 +83,15 @@ pub(super) struct RotatingFile {
 
 impl RotatingFile {
     pub(super) fn open(path: &str, rotation: Rotation) -> io::Result<RotatingFile> {
+        RotatingFile::open_with_mode(path, rotation, LOG_FILE_MODE)
+    }
+
+    pub(crate) fn open_with_mode(path: &str, rotation: Rotation, mode: u32) -> io::Result<Self> {
         let path = PathBuf::from(path);
         if let Some(dir) = path.parent() {
             std::fs::create_dir_all(dir)?;
         }
-        let file = append(&path)?;
+        let file = append(&path, mode)?;
         let size = file.metadata()?.len();
         let megabytes = match rotation.maxsize {
             0 => Rotation::default().maxsize,
@@ -90,22 +100,35 @@ impl RotatingFile {
         let old = Old::of(&path, rotation);
         let keeper = old.clone().keep()?;
         let size_max = megabytes.saturating_mul(1 << 20);
-        let file = RotatingFile { path, file, size, size_max, old, keeper };
+        let file = RotatingFile { path, mode, file, size, size_max, old, keeper };
         file.see_to_old();
         Ok(file)
     }
 
     pub(super) fn write(&mut self, line: &[u8]) -> io::Result<()> {
+        self.write_with(line, File::write_all)
+    }
+
+    /// Rotates if `line` does not fit, and has `write` append it.
+    pub(crate) fn write_with(
+        &mut self,
+        line: &[u8],
+        write: fn(&mut File, &[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
         if self.size > 0 && self.size + line.len() as u64 > self.size_max {
             self.rotate()?;
         }
+        write(&mut self.file, line)?;
         self.size += line.len() as u64;
-        self.file.write_all(line)
+        Ok(())
     }
 
     fn rotate(&mut self) -> io::Result<()> {
-        std::fs::rename(&self.path, self.old.path(Timestamp::now()))?;
-        self.file = append(&self.path)?;
+        // The file is missing if it was removed, or if the last rotation could not create it.
+        match std::fs::rename(&self.path, self.old.path(Timestamp::now())) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => self.file = append(&self.path, self.mode)?,
+        }
         self.size = 0;
         self.see_to_old();
         Ok(())

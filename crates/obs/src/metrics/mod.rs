@@ -314,6 +314,7 @@ table! {
     admission_wait: HistogramVec = "rusd_admission_wait_seconds", "Time in a pool's queue, of the requests that had to wait.", labels["pool"], buckets(0.0001, 4.0, 9);
     admission_resets: IntCounterVec = "rusd_admission_resets_total", "Responses that were reset: past their deadline, stalled while others waited, or pinning too much storage.", labels["reason"];
     admission_pinned: Gauge = "rusd_admission_pinned_bytes", "Bytes of storage that the oldest list or client snapshot keeps from being reused.";
+    audit_lines_dropped: IntCounter = "rusd_audit_lines_dropped_total", "Audit lines that were dropped because the output was blocked or failed.";
     log_lines_dropped: IntCounter = "rusd_log_lines_dropped_total", "Log lines that were dropped, since nobody took them.";
     // The handler of this page.
     promhttp_requests: IntCounterVec = "promhttp_metric_handler_requests_total", "Scrapes by status code.", labels["code"];

@@ -461,6 +461,7 @@ impl Wal {
             return Ok(());
         }
         let begin = SystemClock.now();
+        let _busy = rusd_obs::busy::WAL_FSYNC.start(begin);
         let result = failpoint::io(failpoint::WAL_SYNC)
             .and_then(|()| self.zeros.write(&self.tail.file, self.offset))
             .and_then(|()| self.tail.file.sync_data())
