@@ -7,6 +7,8 @@
 //! lease still has, from which the next leader starts; a renewal of such a lease is answered when
 //! the log has removed that again. Both are proposed for this term alone (`raft/leader_only.rs`).
 
+use crate::actors::handle::lease::ExpiryListener;
+use crate::actors::lease_expiries::PendingExpiries;
 use crate::actors::messages::ToLeaseKeeper;
 use crate::actors::published::Published;
 use crate::actors::rt::{Handles, Life, Restartable};
@@ -62,6 +64,8 @@ pub struct LeaseKeeper {
     revoked_at: Instant,
     /// More have expired than may be revoked at once, and a timer is armed for the rest.
     in_wave: bool,
+    /// `None` if nobody listens.
+    expiries: Option<PendingExpiries>,
     terms: Terms,
     shared: Arc<Published>,
     clock: Arc<dyn Clock>,
@@ -86,6 +90,7 @@ impl LeaseKeeper {
             term: 0,
             revoked_at: clock.now(),
             in_wave: false,
+            expiries: None,
             terms,
             shared,
             clock,
@@ -94,6 +99,12 @@ impl LeaseKeeper {
             keeper.promote(term);
         }
         keeper
+    }
+
+    /// Reports each lease that this member expires to `listener`.
+    pub fn with_listener(mut self, listener: ExpiryListener) -> LeaseKeeper {
+        self.expiries = Some(PendingExpiries::new(listener));
+        self
     }
 
     fn promote(&mut self, term: u64) {
@@ -206,6 +217,9 @@ impl LeaseKeeper {
             return;
         }
         failpoint::hit(failpoint::LEASE_REVOKE);
+        if let Some(expiries) = &mut self.expiries {
+            expiries.proposed(self.term, &expired, leases);
+        }
         let revoke = |id: LeaseId| rpc::InternalRaftRequest {
             lease_revoke: Some(rpc::LeaseRevokeRequest { id: id.0 }),
             ..rpc::InternalRaftRequest::default()
@@ -290,6 +304,11 @@ impl Handles<ToLeaseKeeper> for LeaseKeeper {
     fn handle(&mut self, told: ToLeaseKeeper, _: &mut Life<'_, Self>) {
         match told {
             ToLeaseKeeper::Changes(changes) => changes.into_iter().for_each(|c| self.change(c)),
+            ToLeaseKeeper::Revokes(revokes) => {
+                if let Some(expiries) = &mut self.expiries {
+                    revokes.into_iter().for_each(|revoke| expiries.applied(revoke));
+                }
+            }
             ToLeaseKeeper::Promoted(term) => self.promote(term),
             ToLeaseKeeper::Demoted(term) => {
                 self.schedule.demote(term);

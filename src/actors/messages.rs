@@ -3,6 +3,7 @@
 
 use crate::actors::feed::Feed;
 use crate::actors::handle::tree::Events;
+use crate::actors::lease_expiries::AppliedRevoke;
 use actix::{Message, Recipient};
 use bytes::Bytes;
 use rusd_base::error::Result;
@@ -91,6 +92,8 @@ pub enum ToRaft {
 pub enum ToLeaseKeeper {
     /// What a batch of entries did to leases, in order.
     Changes(Vec<Change>),
+    /// The revocations in a batch of entries.
+    Revokes(Vec<AppliedRevoke>),
     /// This member leads in this term and has applied everything before its leadership.
     Promoted(u64),
     /// This member no longer leads in this term.

@@ -15,6 +15,7 @@ pub mod feed;
 pub mod handle;
 pub mod ids;
 pub mod inbox;
+pub mod lease_expiries;
 pub mod lease_keeper;
 pub mod maintenance;
 mod member_log;

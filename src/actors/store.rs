@@ -15,6 +15,7 @@ use crate::actors::alarm_log;
 use crate::actors::auth::Provider;
 use crate::actors::checkpointer::{Replacement, Trigger};
 use crate::actors::feed::Feed;
+use crate::actors::lease_expiries::AppliedRevoke;
 use crate::actors::member_log;
 use crate::actors::messages::{ToLeaseKeeper, ToRaft, ToStore, Waiter};
 use crate::actors::published::Published;
@@ -148,8 +149,10 @@ impl StoreActor {
         let (timings, pace, shared) = (&mut self.timings, &self.pace, &self.shared);
         let trigger = &mut self.snapshots.trigger;
         let mut begun = pace.clock.now();
+        let (_busy, mut revokes) = (rusd_obs::busy::APPLY.start(begun), Vec::new());
         let deeds = self.replica.take(told, now, |entry, done| {
             failpoint::hit(failpoint::STORE_APPLY);
+            revokes.extend(AppliedRevoke::of(entry, done));
             let ended = pace.clock.now();
             if let EntryContent::V2(request) = &done.asked {
                 trigger.note_v2(ended);
@@ -170,6 +173,9 @@ impl StoreActor {
             timings.applied(ended.duration_since(begun), done, pace.slow_apply);
             begun = ended;
         });
+        if !revokes.is_empty() {
+            self.tell_lease_keeper(ToLeaseKeeper::Revokes(revokes));
+        }
         self.count_tree();
         self.tell_tree_watchers();
         match deeds {

@@ -69,6 +69,8 @@ pub struct Gateway {
     /// `--max-concurrent-streams` is how many there may be at a time. Further ones wait.
     places: Arc<Semaphore>,
     stopping: Signal,
+    /// The client, in the copy that serves one request.
+    peer: Option<PeerInfo>,
 }
 
 /// Ends a call before its time, with this status.
@@ -80,7 +82,13 @@ impl Gateway {
     pub fn new(services: Services, max_concurrent: u32, stopping: Signal) -> Gateway {
         let places = Semaphore::MAX_PERMITS.min(max_concurrent as usize);
         let edition = Edition::of(release::minor());
-        Gateway { services, edition, places: Arc::new(Semaphore::new(places)), stopping }
+        Gateway {
+            services,
+            edition,
+            places: Arc::new(Semaphore::new(places)),
+            stopping,
+            peer: None,
+        }
     }
 
     pub fn router(self) -> Router {
@@ -255,6 +263,10 @@ impl Gateway {
         *request.method_mut() = Method::POST;
         *request.uri_mut() = Uri::from_static(route.method);
         *request.headers_mut() = metadata;
+        if let Some(peer) = &self.peer {
+            // Without `tls`, so that a certificate is no login here, as with etcd's gateway.
+            request.extensions_mut().insert(PeerInfo { tls: false, ..peer.clone() });
+        }
         Answers::new(self.services.call(request).await)
     }
 }
@@ -281,7 +293,8 @@ async fn refuse_named(
     next.run(request).await
 }
 
-async fn call(State(gateway): State<Gateway>, request: Request) -> Response<Body> {
+async fn call(State(mut gateway): State<Gateway>, request: Request) -> Response<Body> {
+    gateway.peer = request.extensions().get().cloned();
     if let Some(detour) = detour(request.method(), request.uri()) {
         return detour;
     }

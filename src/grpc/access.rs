@@ -3,6 +3,7 @@
 //! DEVIATION: doors that etcd has closed since are closed here too (3.5.33): leases and members
 //! need a user, alarms, compaction and moving the leader need root, once authentication is on.
 
+use super::current_call;
 use super::edge::Edge;
 use crate::actors::handle::AuthHandle;
 use crate::actors::handle::auth::{Credentials, Identity};
@@ -23,7 +24,7 @@ impl Edge {
     pub async fn identify(&self, credentials: &Credentials) -> Answer<Option<Identity>> {
         match self.authority() {
             None => Ok(None),
-            Some(authority) => authority.identify(credentials).await,
+            Some(authority) => current_call::identify(authority, credentials).await,
         }
     }
 
@@ -38,7 +39,7 @@ impl Edge {
     /// Refuses everyone but root and those with its role.
     pub async fn require_admin(&self, credentials: &Credentials) -> Answer<()> {
         let Some(authority) = self.authority() else { return Ok(()) };
-        let identity = authority.identify(credentials).await?;
+        let identity = current_call::identify(authority, credentials).await?;
         let caller = identity.as_ref().map_or(Caller::default(), Identity::caller);
         authority.view.state().permit_admin(&caller)
     }
@@ -50,7 +51,7 @@ impl Edge {
         range: &rpc::RangeRequest,
     ) -> Answer<Option<Identity>> {
         let Some(authority) = self.authority() else { return Ok(None) };
-        let identity = authority.identify(credentials).await?;
+        let identity = current_call::identify(authority, credentials).await?;
         let caller = identity.as_ref().map_or(Caller::default(), Identity::caller);
         authority.view.state().permit(&caller, Access::Read, &range.key, &range.range_end)?;
         Ok(identity)
@@ -86,7 +87,7 @@ impl Edge {
             Ok(identity) => Ok(identity),
             Err(_) => {
                 // What is known here may be old; a refusal must not be.
-                self.node.linearizable_read_notify().await?;
+                self.read_index().await?;
                 self.may_txn(credentials, txn).await
             }
         }
@@ -97,7 +98,7 @@ impl Edge {
     pub(super) async fn refuse_if_full(&self, put: rpc::PutRequest) -> Answer<()> {
         self.check_size(&rpc::InternalRaftRequest { put: Some(put), ..Default::default() })?;
         // What is known here may be old; a refusal must not be.
-        self.node.linearizable_read_notify().await?;
+        self.read_index().await?;
         let kinds = self.node.alarms().into_iter().map(|raised| raised.alarm());
         // CORRUPT comes first, and is apply's to tell.
         if kinds.max() == Some(rpc::AlarmType::Nospace) { Err(Error::NoSpace) } else { Ok(()) }
@@ -110,7 +111,7 @@ impl Edge {
         txn: &rpc::TxnRequest,
     ) -> Answer<Option<Identity>> {
         let Some(authority) = self.authority() else { return Ok(None) };
-        let identity = authority.identify(credentials).await?;
+        let identity = current_call::identify(authority, credentials).await?;
         let caller = identity.as_ref().map_or(Caller::default(), Identity::caller);
         apply::permit_txn(&authority.view.state(), &authority.leases, &caller, txn)?;
         Ok(identity)
@@ -129,7 +130,7 @@ impl Edge {
         let request = Box::new(request);
         Either::Right(async move {
             // Apart, since it is over when the proposal waits.
-            let identity = Box::pin(authority.identify(credentials)).await?;
+            let identity = Box::pin(current_call::identify(authority, credentials)).await?;
             self.propose_by(identity, *request).await
         })
     }

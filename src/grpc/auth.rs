@@ -1,7 +1,7 @@
 //! The Auth service: logins, and requests about users and roles, which go through the log.
 
 use super::edge::{Edge, unexpected};
-use super::who;
+use super::{current_call, who};
 use crate::actors::handle::AuthHandle;
 use crate::actors::handle::auth::Credentials;
 use rusd_base::error::Error;
@@ -137,7 +137,8 @@ impl rpc::auth_server::Auth for Service {
         &self,
         request: Request<rpc::AuthenticateRequest>,
     ) -> Result<Response<rpc::AuthenticateResponse>, Status> {
-        self.0.node.linearizable_read_notify().await?;
+        current_call::admin_target(|| format!("user {}", request.get_ref().name));
+        self.0.read_index().await?;
         let mut response = self.log_in(request.get_ref()).await?;
         self.0.fill(&mut response.header);
         Ok(Response::new(response))

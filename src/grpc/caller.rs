@@ -3,7 +3,7 @@
 //! included, they check for it.
 
 use super::edge::Edge;
-use super::{kv, lease, who};
+use super::{current_call, kv, lease, who};
 use crate::actors::handle::auth::Credentials;
 use crate::actors::handle::watch::{Notice, Watching};
 use bytes::Bytes;
@@ -55,7 +55,7 @@ where
     T: Send + 'static,
 {
     let (_here, gone) = oneshot::channel();
-    match tokio::spawn(work(Gone(gone))).await {
+    match tokio::spawn(current_call::inherit(work(Gone(gone)))).await {
         Ok(answer) => answer,
         Err(error) => Err(Status::internal(error.to_string())),
     }
@@ -147,8 +147,14 @@ impl Caller {
     /// Opens a watch from `revision` on. The span was read by this caller a moment ago, so that it
     /// may watch it.
     pub(super) fn watch(&self, key: &[u8], range_end: &[u8], revision: i64) -> Watching {
-        let watching = self.edge.node.watch();
+        let watching = self.open_watch();
         watching.create(0, revision, Spec::new(key, range_end, false, false));
+        watching
+    }
+
+    fn open_watch(&self) -> Watching {
+        let watching = self.edge.node.watch();
+        current_call::record(|record| watching.set_client(record.client()));
         watching
     }
 
@@ -179,7 +185,7 @@ impl Caller {
     }
 
     async fn wait_delete(&self, key: &[u8], revision: i64) -> Result<(), Status> {
-        let mut watching = self.edge.node.watch();
+        let mut watching = self.open_watch();
         watching.create(0, revision, Spec::new(key, &[], true, false));
         loop {
             let notice = match self.edge.node.core() {

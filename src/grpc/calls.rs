@@ -114,6 +114,10 @@ impl Observer for Calls {
     }
 
     fn took(&self, method: &'static Method, took: Took) {
+        self.took_from(method, took, "");
+    }
+
+    fn took_from(&self, method: &'static Method, took: Took, remote: &str) {
         if let Some(histogram) = &self.methods[method.index].took {
             histogram.observe(took.duration.as_secs_f64());
         }
@@ -124,6 +128,7 @@ impl Observer for Calls {
                 ($level:ident) => {
                     tracing::$level!(
                         "time spent" = ?took.duration,
+                        remote,
                         "response type" = %format_args!("/{}/{}", method.service, method.name),
                         "request size" = took.received,
                         "response size" = took.sent,

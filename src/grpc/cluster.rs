@@ -1,7 +1,7 @@
 //! The Cluster service.
 
 use super::edge::Edge;
-use super::who;
+use super::{current_call, who};
 use crate::actors::handle::Core;
 use rusd_base::error::Error;
 use rusd_base::ids::MemberId;
@@ -21,6 +21,7 @@ impl rpc::cluster_server::Cluster for Service {
     ) -> Result<Response<rpc::MemberAddResponse>, Status> {
         // URLs before permissions, as etcd.
         let peer_urls = peer_urls(&request.get_ref().peer_ur_ls)?;
+        current_call::admin_target(|| format!("peer URLs {}", peer_urls.join(",")));
         self.root_only(&request).await?;
         let as_learner = request.into_inner().is_learner;
         let (member, members) = self.core()?.add_member(peer_urls, as_learner).await?;
@@ -32,6 +33,7 @@ impl rpc::cluster_server::Cluster for Service {
         &self,
         request: Request<rpc::MemberRemoveRequest>,
     ) -> Result<Response<rpc::MemberRemoveResponse>, Status> {
+        current_call::admin_target(|| format!("member {}", MemberId(request.get_ref().id)));
         self.root_only(&request).await?;
         let id = MemberId(request.into_inner().id);
         let members = self.core()?.remove_member(id).await?;
@@ -43,6 +45,7 @@ impl rpc::cluster_server::Cluster for Service {
         &self,
         request: Request<rpc::MemberUpdateRequest>,
     ) -> Result<Response<rpc::MemberUpdateResponse>, Status> {
+        current_call::admin_target(|| format!("member {}", MemberId(request.get_ref().id)));
         self.root_only(&request).await?;
         let rpc::MemberUpdateRequest { id, peer_ur_ls } = request.into_inner();
         // DEVIATION: etcd does not look at them, and ends when it applies the change.
@@ -58,7 +61,7 @@ impl rpc::cluster_server::Cluster for Service {
     ) -> Result<Response<rpc::MemberListResponse>, Status> {
         let credentials = who::calls(&request);
         if request.into_inner().linearizable {
-            self.0.node.linearizable_read_notify().await?;
+            self.0.read_index().await?;
         }
         self.0.require_user(&credentials).await?;
         let header = self.0.header_without_revision();
@@ -69,6 +72,7 @@ impl rpc::cluster_server::Cluster for Service {
         &self,
         request: Request<rpc::MemberPromoteRequest>,
     ) -> Result<Response<rpc::MemberPromoteResponse>, Status> {
+        current_call::admin_target(|| format!("member {}", MemberId(request.get_ref().id)));
         self.root_only(&request).await?;
         let token = who::calls(&request).token;
         let id = MemberId(request.into_inner().id);

@@ -1,9 +1,10 @@
 //! What every service shares: the node, the reader, the options and the response headers.
 
+use super::activity::Activity;
 use super::admission::Admission;
 use super::observer::Observer;
 use super::traces::Tracer;
-use super::validate;
+use super::{current_call, proposal, validate};
 use crate::actors::handle::NodeHandle;
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::error::{Error, Result};
@@ -64,6 +65,8 @@ pub struct GrpcOptions {
     pub watch_progress_interval: Duration,
     /// Gets the calls counted.
     pub observer: Arc<dyn Observer>,
+    /// The statistics and the audit log.
+    pub activity: Arc<Activity>,
     /// Makes spans of the calls, if somebody collects them.
     pub tracer: Option<Arc<Tracer>>,
     /// What `grpc.health.v1` answers for the whole server; a dropped sender freezes it.
@@ -164,9 +167,14 @@ impl Edge {
             if let Some(txn) = &mut request.txn {
                 apply::seal_txn(txn);
             }
-            self.node.propose(request)
+            proposal::propose(&self.node, &self.reads.reader, request)
         });
         async { proposed?.await.map_err(Status::from) }
+    }
+
+    /// Waits until this member has applied all that was committed before the call.
+    pub(super) fn read_index(&self) -> impl Future<Output = Result<()>> + Send {
+        current_call::raft_wait(self.node.linearizable_read_notify())
     }
 
     /// Refuses what is too large for the log.

@@ -4,7 +4,7 @@
 use super::admission::{CHUNK_BYTES, Flow, Permit};
 use super::edge::{Edge, unexpected};
 use super::slow_read::{SlowRead, timed};
-use super::{listing, range_stream, validate, who, wire};
+use super::{current_call, listing, range_stream, validate, who, wire};
 use crate::actors::handle::auth::{Credentials, Identity};
 use futures_util::Stream;
 use prost::Message as _;
@@ -74,9 +74,10 @@ impl rpc::kv_server::Kv for Service {
         request: Request<rpc::RangeRequest>,
     ) -> std::result::Result<Response<Self::RangeStreamStream>, Status> {
         let (client, request) = Client::split(request);
+        record_key("range", &request.key, &request.range_end);
         validate::range_stream(&request)?;
         if !request.serializable {
-            self.0.node.linearizable_read_notify().await?;
+            self.0.read_index().await?;
         }
         let identity = self.0.permit_range(&client.credentials, &request).await?;
 
@@ -105,6 +106,7 @@ impl rpc::kv_server::Kv for Service {
         request: Request<rpc::PutRequest>,
     ) -> std::result::Result<Response<rpc::PutResponse>, Status> {
         let (client, request) = Client::split(request);
+        record_key("put", &request.key, b"");
         let bytes = apply::put_cost(&request);
         self.0.check_quota(bytes).await?;
         validate::put(&request)?;
@@ -132,6 +134,7 @@ impl rpc::kv_server::Kv for Service {
         request: Request<rpc::DeleteRangeRequest>,
     ) -> std::result::Result<Response<rpc::DeleteRangeResponse>, Status> {
         let (client, request) = Client::split(request);
+        record_key("delete", &request.key, &request.range_end);
         validate::delete_range(&request)?;
         let identity = self.0.identify(&client.credentials).await?;
 
@@ -163,6 +166,7 @@ impl rpc::kv_server::Kv for Service {
         request: Request<rpc::CompactionRequest>,
     ) -> std::result::Result<Response<rpc::CompactionResponse>, Status> {
         let credentials = who::calls(&request);
+        current_call::admin_target(|| format!("revision {}", request.get_ref().revision));
         self.0.require_admin(&credentials).await?;
         let request = request.into_inner();
         let request = rpc::InternalRaftRequest { compaction: Some(request), ..Default::default() };
@@ -196,10 +200,14 @@ impl Service {
         request: Request<rpc::TxnRequest>,
     ) -> std::result::Result<(rpc::TxnResponse, Permit), Status> {
         let (client, request) = Client::split(request);
+        let is_readonly = validate::is_readonly(&request);
+        current_call::record(|record| {
+            record.set_txn(&request, first_range(&request), !is_readonly)
+        });
         let bytes = apply::txn_cost(&request);
         self.0.check_quota(bytes).await?;
         validate::txn(&request, self.0.options.max_txn_ops)?;
-        let (mut response, permit) = match validate::is_readonly(&request) {
+        let (mut response, permit) = match is_readonly {
             true => self.read_txn(&client, request).await?,
             false => self.write_txn(&client, request, bytes).await?,
         };
@@ -214,13 +222,14 @@ impl Service {
         delivery: RangeDelivery,
         read: fn(&Reader, &rpc::RangeRequest) -> Result<Listed>,
     ) -> std::result::Result<(Listed, Permit), Status> {
+        record_key("range", &request.key, &request.range_end);
         if self.0.node.raft_status().is_learner && !request.serializable {
             return Err(Error::NotSupportedForLearner.into());
         }
         validate::range(&request)?;
         let slow = SlowRead::begin(self.0.options.slow_read);
         if !request.serializable {
-            self.0.node.linearizable_read_notify().await?;
+            self.0.read_index().await?;
         }
         let request = Arc::new(request);
         let result = async {
@@ -257,7 +266,7 @@ impl Service {
     ) -> std::result::Result<(rpc::TxnResponse, Permit), Status> {
         let slow = SlowRead::begin(self.0.options.slow_read);
         if !validate::is_serializable(&request) {
-            self.0.node.linearizable_read_notify().await?;
+            self.0.read_index().await?;
         }
         let request = Arc::new(request);
         let result = async {
@@ -330,14 +339,23 @@ impl Service {
     }
 }
 
+fn record_key(op: &'static str, key: &[u8], range_end: &[u8]) {
+    current_call::record(|record| record.set_key(op, key, range_end));
+}
+
 /// The key that decides the flow of a transaction: that of its first operation, or else compare.
 fn first_key(txn: &rpc::TxnRequest) -> Option<&[u8]> {
+    first_range(txn).map(|(key, _)| key)
+}
+
+/// [`first_key`] with its range end.
+fn first_range(txn: &rpc::TxnRequest) -> Option<(&[u8], &[u8])> {
     let mut operations = txn.success.iter().chain(&txn.failure);
     let of_operation = operations.find_map(|op| match op.request.as_ref()? {
-        Op::RequestRange(range) => Some(&range.key[..]),
-        Op::RequestPut(put) => Some(&put.key[..]),
-        Op::RequestDeleteRange(delete) => Some(&delete.key[..]),
-        Op::RequestTxn(nested) => first_key(nested),
+        Op::RequestRange(range) => Some((&range.key[..], &range.range_end[..])),
+        Op::RequestPut(put) => Some((&put.key[..], &[][..])),
+        Op::RequestDeleteRange(delete) => Some((&delete.key[..], &delete.range_end[..])),
+        Op::RequestTxn(nested) => first_range(nested),
     });
-    of_operation.or_else(|| Some(&txn.compare.first()?.key[..]))
+    of_operation.or_else(|| txn.compare.first().map(|c| (&c.key[..], &c.range_end[..])))
 }

@@ -1,13 +1,15 @@
 //! What every call passes around its service: etcd's checks, who calls, counting, deadline.
 
+use super::activity::{Activity, CallRecord};
 use super::admission::Permit;
 use super::edge::Edge;
 use super::messages::{Interrupt, Received, Sent};
 use super::observer::{Call, Observer};
 use super::traces::Trace;
-use super::{status, who, wire};
+use super::{current_call, status, who, wire};
 use crate::actors::handle::NodeHandle;
 use http::{HeaderMap, HeaderName, Request, Response};
+use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::error::{Error, Result};
 use rusd_pb::methods::{self, Kind, Lookup, Method};
 use std::future::Future;
@@ -31,6 +33,7 @@ pub struct Head {
     timeout: Option<Duration>,
     may_compress: bool,
     trace: Option<Box<Trace>>,
+    activity: Option<Arc<Activity>>,
 }
 
 /// Reads the head of a call that can be answered.
@@ -43,7 +46,8 @@ pub fn read_head<B>(request: &mut Request<B>) -> std::result::Result<Head, Box<R
     let unknown = match methods::find(request.uri().path()) {
         Lookup::Found(method) => {
             let may_compress = wire::answer_alike(request.headers_mut());
-            let head = |may_compress| Head { method, timeout, may_compress, trace: None };
+            let head =
+                |may_compress| Head { method, timeout, may_compress, trace: None, activity: None };
             return may_compress.map(head).map_err(|refusal| Box::new(refused(refusal)));
         }
         Lookup::UnknownMethod { service, name } => status::unknown_method(service, name),
@@ -69,6 +73,9 @@ where
     if let Err(error) = check(edge, method, request.headers()) {
         let status = Status::from(error);
         edge.options.observer.refused(method, status.code());
+        let (activity, peer) = (edge.options.activity.clone(), request.extensions().get());
+        let record = CallRecord::new(activity, method, peer, SystemClock.now());
+        record.end(status.code(), || status.clone());
         return refused(status);
     }
     who::note(&mut request, method, edge.authority().is_some());
@@ -89,6 +96,7 @@ where
         }));
     }
     head.trace = edge.options.tracer.as_ref().map(|tracer| tracer.coming(&request));
+    head.activity = Some(edge.options.activity.clone());
     let observer = edge.options.observer.clone();
     watch_over(head, observer, edge.message_bytes_max(), interrupts, request, serve).await
 }
@@ -105,12 +113,13 @@ pub async fn watch_over<B, F>(
 where
     F: Future<Output = Response<Body>>,
 {
-    let Head { method, timeout, may_compress, trace } = head;
+    let Head { method, timeout, may_compress, trace, activity } = head;
     let deadline = timeout.map(|timeout| Instant::now() + timeout);
-    let call = Call::start(observer, method, trace);
+    let call = Call::start_from(observer, method, trace, request.extensions().get(), activity);
     let request =
         request.map(|body| Received::new(body, call.clone(), message_bytes_max, may_compress));
-    let mut response = match before(deadline, serve(method, request)).await {
+    let served = before(deadline, current_call::scope(call.clone(), serve(method, request)));
+    let mut response = match served.await {
         Ok(response) => response,
         Err(error) => Status::from(error).into_http(),
     };
@@ -119,6 +128,7 @@ where
         return response.map(Sent::uncounted);
     }
     if let Some(permit) = response.extensions_mut().remove::<Permit>() {
+        call.record().inspect(|record| record.begin_sending());
         response = permit.guard(response, deadline.map(Instant::into_std)).map(Body::new);
     }
     if let Some(deadline) = deadline {
@@ -145,7 +155,7 @@ fn check(edge: &Edge, method: &Method, headers: &HeaderMap) -> Result<()> {
     }
     // DEVIATION: a member that has given up its store only tells how it is.
     if let Some(Err(error)) = edge.node.core().map(|core| core.shared.require_store())
-        && method.name != "Status"
+        && !matches!(method.name, "Status" | "Stats")
     {
         return Err(error);
     }
@@ -172,7 +182,9 @@ fn follows_the_log(method: &Method) -> bool {
 fn served_by_learner(method: &Method) -> bool {
     matches!(
         (method.service, method.name),
-        ("etcdserverpb.Maintenance", "Status" | "Snapshot") | ("etcdserverpb.KV", "Range")
+        ("etcdserverpb.Maintenance", "Status" | "Snapshot")
+            | ("etcdserverpb.KV", "Range")
+            | ("rusdpb.Stats", _)
     )
 }
 

@@ -2,7 +2,7 @@
 
 use super::admission::Flow;
 use super::edge::{Edge, unexpected};
-use super::{snapshot, status, who};
+use super::{current_call, snapshot, status, who};
 use futures_util::Stream;
 use rusd_base::error::Error;
 use rusd_base::failpoint;
@@ -30,6 +30,9 @@ impl rpc::maintenance_server::Maintenance for Service {
         let allowed = if request.action == rpc::alarm_request::AlarmAction::Get as i32 {
             self.0.require_user(&credentials).await
         } else {
+            let (action, alarm) = (request.action().as_str_name(), request.alarm().as_str_name());
+            let member = MemberId(request.member_id);
+            current_call::admin_target(|| format!("{action} {alarm} member {member}"));
             self.0.require_admin(&credentials).await
         };
         allowed?;
@@ -159,6 +162,7 @@ impl rpc::maintenance_server::Maintenance for Service {
         &self,
         request: Request<rpc::MoveLeaderRequest>,
     ) -> Result<Response<rpc::MoveLeaderResponse>, Status> {
+        current_call::admin_target(|| format!("member {}", MemberId(request.get_ref().target_id)));
         self.0.require_admin(&who::calls(&request)).await?;
         let target = MemberId(request.into_inner().target_id);
         self.0.node.move_leader(target).await?;
@@ -169,6 +173,8 @@ impl rpc::maintenance_server::Maintenance for Service {
         &self,
         request: Request<rpc::DowngradeRequest>,
     ) -> Result<Response<rpc::DowngradeResponse>, Status> {
+        let (action, version) = (request.get_ref().action(), &request.get_ref().version);
+        current_call::admin_target(|| format!("{} {version}", action.as_str_name()));
         self.0.require_admin(&who::calls(&request)).await?;
         let core = self.0.node.core().ok_or_else(|| Status::from(Error::NotImplemented))?;
         let rpc::DowngradeRequest { action, version } = request.into_inner();

@@ -1,7 +1,7 @@
 //! The bodies of a call, seen message by message: counted, limited and ended early.
 
 use super::observer::Call;
-use super::{status, wire};
+use super::{current_call, status, wire};
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body as HttpBody, Frame, SizeHint};
@@ -161,7 +161,12 @@ impl HttpBody for Sent {
         if this.ended {
             return Poll::Ready(None);
         }
-        let mut polled = Pin::new(&mut this.body).poll_frame(cx);
+        let mut poll = || Pin::new(&mut this.body).poll_frame(cx);
+        let mut polled = match &this.call {
+            // A stream's handler does its work here.
+            Some(call) if call.is_stream() => current_call::sync_scope(call.clone(), poll),
+            _ => poll(),
+        };
         match &mut polled {
             Poll::Ready(Some(Ok(frame))) => {
                 if let Some(trailers) = frame.trailers_mut() {

@@ -1,12 +1,15 @@
 //! The gRPC edge: etcd's client services over a `Node` and a reader. It checks requests, asks the
-//! node or the reader, and fills in headers. Its only state is that of admission control.
+//! node or the reader, and fills in headers. Its only state is that of admission control and of
+//! the statistics.
 
 pub mod access;
+pub mod activity;
 pub mod admission;
 pub mod auth;
 mod caller;
 pub mod calls;
 pub mod cluster;
+mod current_call;
 pub mod edge;
 pub mod election;
 pub mod health;
@@ -19,10 +22,12 @@ pub mod maintenance;
 pub mod messages;
 pub mod observer;
 pub mod port;
+mod proposal;
 mod range_stream;
 mod sections;
 mod slow_read;
 pub mod snapshot;
+pub mod stats;
 pub mod status;
 pub mod traces;
 mod txn_precheck;
@@ -44,6 +49,7 @@ use crate::actors::handle::NodeHandle;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use messages::Sent;
+use rusd_pb::rusdpb::stats_server::StatsServer;
 use rusd_pb::{
     etcdserverpb as rpc, health as healthpb, v3electionpb as electionpb, v3lockpb as lockpb,
 };
@@ -67,6 +73,7 @@ struct Parts {
     lock: lockpb::lock_server::LockServer<lock::Service>,
     election: electionpb::election_server::ElectionServer<election::Service>,
     health: healthpb::health_server::HealthServer<health::Service>,
+    stats: StatsServer<stats::Service>,
 }
 
 impl Services {
@@ -101,6 +108,7 @@ impl Services {
                 election::Service(edge.clone())
             ),
             health: serve!(healthpb::health_server::HealthServer<_>, health::Service(edge.clone())),
+            stats: serve!(StatsServer<_>, stats::Service::new(edge.clone())),
             edge,
         }))
     }
@@ -135,6 +143,7 @@ impl Services {
                 "v3lockpb.Lock" => to!(lock),
                 "v3electionpb.Election" => to!(election),
                 "grpc.health.v1.Health" => to!(health),
+                "rusdpb.Stats" => to!(stats),
                 other => return status::unknown_service(other).into_http(),
             };
             match answer.await {

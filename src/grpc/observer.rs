@@ -1,11 +1,14 @@
 //! Who gets told about calls, and the one call that its two bodies share.
 
+use super::activity::{Activity, CallRecord};
 use super::traces::Trace;
 use http::HeaderMap;
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::error::Error;
 use rusd_base::release;
 use rusd_pb::methods::{Kind, Method};
+use rusd_transport::app::PeerInfo;
+use std::cell::LazyCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -36,6 +39,10 @@ pub trait Observer: Send + Sync + 'static {
     }
     /// A call is over.
     fn took(&self, _: &'static Method, _: Took) {}
+    /// [`Observer::took`] with the client's address, which is empty if it is not known.
+    fn took_from(&self, method: &'static Method, took: Took, _remote: &str) {
+        self.took(method, took);
+    }
     /// A message of so many bytes came in.
     fn msg_received(&self, method: &'static Method, bytes: usize);
     /// A message of so many bytes went out.
@@ -63,7 +70,10 @@ pub struct Call {
     came: Option<Instant>,
     /// Bytes that came in and went out, for the same.
     bytes: [AtomicUsize; 2],
+    /// The client's address, for the same.
+    remote: Option<Arc<str>>,
     trace: Option<Box<Trace>>,
+    record: Option<CallRecord>,
 }
 
 impl Call {
@@ -73,14 +83,36 @@ impl Call {
         method: &'static Method,
         trace: Option<Box<Trace>>,
     ) -> Arc<Self> {
-        let came = observer.wants_durations().then(|| SystemClock.now());
+        Self::start_from(observer, method, trace, None, None)
+    }
+
+    /// [`Call::start`] for a call from `peer`, which is recorded in `activity`.
+    pub(super) fn start_from(
+        observer: Arc<dyn Observer>,
+        method: &'static Method,
+        trace: Option<Box<Trace>>,
+        peer: Option<&PeerInfo>,
+        activity: Option<Arc<Activity>>,
+    ) -> Arc<Self> {
+        let now = SystemClock.now();
+        let came = observer.wants_durations().then_some(now);
+        let remote = came.and(peer).map(|peer| peer.addr.clone());
+        let record = activity.map(|activity| CallRecord::new(activity, method, peer, now));
         let (started, handled) = (AtomicBool::new(false), AtomicBool::new(false));
         let bytes = Default::default();
-        let call = Self { observer, method, started, handled, came, bytes, trace };
+        let call = Self { observer, method, started, handled, came, bytes, remote, trace, record };
         if method.kind != Kind::Unary {
             call.begin();
         }
         Arc::new(call)
+    }
+
+    pub(super) fn record(&self) -> Option<&CallRecord> {
+        self.record.as_ref()
+    }
+
+    pub(super) fn is_stream(&self) -> bool {
+        self.method.kind != Kind::Unary
     }
 
     fn begin(&self) {
@@ -96,6 +128,7 @@ impl Call {
     pub fn received(&self, bytes: usize) {
         self.begin();
         self.add(0, bytes);
+        self.record.iter().for_each(|record| record.received(bytes));
         self.observer.msg_received(self.method, bytes);
     }
 
@@ -108,6 +141,7 @@ impl Call {
     /// A message went out.
     pub fn sent(&self, bytes: usize) {
         self.add(1, bytes);
+        self.record.iter().for_each(|record| record.sent(bytes));
         self.observer.msg_sent(self.method, bytes);
     }
 
@@ -118,8 +152,14 @@ impl Call {
         });
     }
 
-    /// The call ended with `code`; later ends are ignored. Only a trace wants all of `status`.
+    /// The call ended with `code`; later ends are ignored. Only a trace and the audit log want all
+    /// of `status`.
     pub fn handled(&self, code: Code, status: impl FnOnce() -> Status) {
+        let status = LazyCell::new(status);
+        let status = || Status::clone(&status);
+        if let Some(record) = &self.record {
+            record.end(code, status);
+        }
         let started = self.started.load(Ordering::Relaxed);
         if started && !self.handled.swap(true, Ordering::Relaxed) {
             self.observer.handled(self.method, code);
@@ -129,7 +169,8 @@ impl Call {
             if let Some(came) = self.came {
                 let [received, sent] = self.bytes.each_ref().map(|n| n.load(Ordering::Relaxed));
                 let duration = SystemClock.now().duration_since(came);
-                self.observer.took(self.method, Took { code, duration, received, sent });
+                let took = Took { code, duration, received, sent };
+                self.observer.took_from(self.method, took, self.remote.as_deref().unwrap_or(""));
             }
         }
     }
@@ -139,6 +180,9 @@ impl Drop for Call {
     /// Ends a call whose client has gone away. Before 3.7, etcd takes the end of a keep-alive
     /// stream for the loss of the leader (v3.6.17 and v3.7.4 `v3rpc/lease.go` LeaseKeepAlive).
     fn drop(&mut self) {
+        if let Some(record) = &self.record {
+            record.end(Code::Cancelled, || Status::cancelled("context canceled"));
+        }
         let is_keep_alive = self.method.name == "LeaseKeepAlive";
         if is_keep_alive && release::minor().counts_keep_alive_hangup_as_canceled {
             return self.handled(Code::Cancelled, || Status::cancelled("context canceled"));

@@ -1,5 +1,6 @@
 //! A node and a store for tests of the edge.
 
+use super::activity::{Activity, ActivityConfig};
 use super::admission::{Admission, AdmissionConfig};
 use super::edge::{GrpcOptions, Reads};
 use super::observer::Observer;
@@ -201,6 +202,11 @@ pub fn options(notes: Arc<Notes>) -> GrpcOptions {
         lease_ids: Arc::new(move || ids.lock().pop().unwrap_or(5)),
         watch_progress_interval: Duration::from_secs(600),
         observer: notes,
+        activity: Arc::new(Activity::new(ActivityConfig {
+            member_name: String::new(),
+            slow_threshold: Duration::MAX,
+            audit_log: None,
+        })),
         tracer: None,
         serving: watch::Sender::new(true).subscribe(),
     }

@@ -23,7 +23,7 @@ impl Edge {
             return Ok(());
         }
         let Some(core) = self.node.core() else { return Ok(()) };
-        self.node.linearizable_read_notify().await?;
+        self.read_index().await?;
         if self.node.alarms().iter().any(|raised| raised.alarm() == rpc::AlarmType::Corrupt) {
             return Err(Error::Corrupt);
         }

@@ -1,7 +1,7 @@
 //! The Watch service: a client's requests to the hub, the hub's notices to the client.
 
 use super::edge::{Edge, next_request};
-use super::{status, who};
+use super::{current_call, status, who};
 use crate::actors::handle::auth::{Credentials, Identity};
 use crate::actors::handle::watch::{EVERY_WATCHER, Notice, Watching};
 use bytes::Bytes;
@@ -18,6 +18,7 @@ use rusd_mvcc::watch::{Delivery, Event, Item, Spec};
 use rusd_obs::metrics::metrics;
 use rusd_pb::etcdserverpb as rpc;
 use rusd_state::auth::{Access, AuthState, Caller};
+use rusd_stats::Client;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -106,6 +107,8 @@ struct Session {
     auth_changes: Option<watch::Receiver<u64>>,
     /// Watchers whose cancelling the client knows of already.
     denied: BTreeSet<i64>,
+    /// The client as WatchHub knows it.
+    client: Client,
 }
 
 impl Session {
@@ -123,6 +126,7 @@ impl Session {
             credentials,
             auth_changes: edge.node.core().map(|core| core.auth.changes()),
             denied: BTreeSet::new(),
+            client: Client::default(),
             edge,
             watching,
             requests: Some(requests),
@@ -193,7 +197,9 @@ impl Session {
                     fragment: create.fragment,
                     progress: create.progress_notify.then_some(true),
                 };
-                if let Err(refusal) = self.permit_anew(&mut style).await {
+                let permitted = self.permit_anew(&mut style).await;
+                self.record_watcher(&create, permitted.err());
+                if let Err(refusal) = permitted {
                     self.creating.push_back(Creating::Denied(status::watch_denial(refusal)));
                     self.answer_denied();
                     return;
@@ -211,6 +217,17 @@ impl Session {
             None => return,
         }
         self.unanswered += 1;
+    }
+
+    fn record_watcher(&mut self, create: &rpc::WatchCreateRequest, denial: Option<Error>) {
+        current_call::record(|record| {
+            record.watcher_requested(&create.key, &create.range_end, denial);
+            let client = record.client();
+            if client != self.client {
+                self.watching.set_client(client.clone());
+                self.client = client;
+            }
+        });
     }
 
     fn take(&mut self, notice: Notice) {
@@ -279,7 +296,7 @@ impl Session {
     /// Whether the caller may make a watcher, by their token as it is now.
     async fn permit_anew(&self, style: &mut Style) -> rusd_base::error::Result<()> {
         let Some(authority) = self.edge.authority() else { return Ok(()) };
-        let identity = authority.identify(&self.credentials).await?;
+        let identity = current_call::identify(authority, &self.credentials).await?;
         let caller = identity.as_ref().map_or(Caller::default(), Identity::caller);
         let state = authority.view.state();
         style.permit(&state, &caller)?;
@@ -314,7 +331,7 @@ impl Session {
         for (&id, style) in &mut self.watchers {
             if style.owner.is_none() {
                 // Made while authentication was off.
-                let identity = authority.identify(&self.credentials).await;
+                let identity = current_call::identify(authority, &self.credentials).await;
                 style.owner = identity.ok().flatten().map(|identity| identity.name);
             }
             let state = authority.view.state();

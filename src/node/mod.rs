@@ -86,8 +86,10 @@ async fn member(config: Config, stop: &Stop) -> Result<(), String> {
     let listeners = serve::bind(&config)?;
     let connector = Connector::new(tls.peer.clone().unwrap_or_default(), Vec::new());
     let connector = connector.from(config.peer_local_address);
+    let activity = start::activity(&config)?;
     let booted = recover(&config, &connector).await?;
-    let member = start::start(&config, connector.clone(), provider, booted).await?;
+    let member =
+        start::start(&config, connector.clone(), provider, activity.clone(), booted).await?;
 
     let core = &member.core.clone();
     let (stop_serving, stopping) = watch::channel(false);
@@ -120,6 +122,9 @@ async fn member(config: Config, stop: &Stop) -> Result<(), String> {
     pages.answered().await;
     core.transport.stop();
     end(member, tracer, stop).await;
+    if let Some(log) = activity.audit_log() {
+        log.flush();
+    }
     Ok(())
 }
 

@@ -308,6 +308,7 @@ pub fn clients(
         slow_read: config.experimental_warning_apply_duration,
         watch_progress_interval: watch_progress_interval(config),
         serving: member.serving.subscribe(),
+        activity: member.activity.clone(),
         tracer: tracer.clone(),
         observer: Arc::new(grpc::Calls::at_zero(
             config.metrics == MetricsDetail::Extensive,
@@ -326,7 +327,8 @@ pub fn clients(
         tracing::warn!("--enable-v2 serves an API that etcd 3.6 does not have");
         let certificates = config.client_tls.client_cert_auth;
         let api =
-            v2http::Api::new(core.clone(), member.admission.clone(), certificates, stop.clone());
+            v2http::Api::new(core.clone(), member.admission.clone(), certificates, stop.clone())
+                .with_audit_log(member.activity.audit_log().cloned());
         routes = routes.merge(api.router());
     }
     if config.enable_grpc_gateway {

@@ -18,6 +18,7 @@ use crate::actors::rt;
 use crate::actors::store::{self, StoreActor};
 use crate::actors::watch_hub::{WatchHandle, WatchHub};
 use crate::grpc::Reads;
+use crate::grpc::activity::{Activity, ActivityConfig};
 use crate::grpc::admission::{Admission, AdmissionConfig};
 use crate::node::boot::{self, Booted};
 use crate::node::glue::{self, Sink};
@@ -32,6 +33,7 @@ use rusd_cluster::members::{Member as Listed, PeerChange};
 use rusd_config::settings::{AutoCompaction, Config};
 use rusd_mvcc::Reader;
 use rusd_mvcc::auto_compact::Retention;
+use rusd_obs::audit::AuditLog;
 use rusd_raft::driver::{Driver, Settings};
 use rusd_rafthttp::stores::Stores;
 use rusd_rafthttp::{self as rafthttp, Pool, Transport};
@@ -54,6 +56,7 @@ pub struct Member {
     pub core: Arc<Core>,
     pub reads: Arc<Reads>,
     pub admission: Arc<Admission>,
+    pub activity: Arc<Activity>,
     /// What gRPC's health service says of the whole member.
     pub serving: Arc<watch::Sender<bool>>,
     pub raft: Recipient<ToRaft>,
@@ -82,11 +85,28 @@ pub fn token_provider(config: &Config) -> Result<Arc<Provider>, String> {
     Provider::new(&config.auth_token, config.auth_token_ttl, now, duration).map(Arc::new)
 }
 
+/// The statistics, and the audit log if the flags ask for one.
+pub fn activity(config: &Config) -> Result<Arc<Activity>, String> {
+    let mut audit_log = None;
+    if let Some(audit) = &config.audit_log {
+        let log = AuditLog::open(audit.clone())
+            .map_err(|error| format!("failed to open the audit log {}: {error}", audit.path))?;
+        tracing::info!(path = audit.path, reads = audit.includes_reads, "opened the audit log");
+        audit_log = Some(Arc::new(log));
+    }
+    Ok(Arc::new(Activity::new(ActivityConfig {
+        member_name: config.name.clone(),
+        slow_threshold: config.experimental_warning_apply_duration,
+        audit_log,
+    })))
+}
+
 /// Starts all actors of a recovered member.
 pub async fn start(
     config: &Config,
     connector: Connector,
     provider: Arc<Provider>,
+    activity: Arc<Activity>,
     booted: Booted,
 ) -> Result<Member, String> {
     let (shared, outlet) = publish(&booted);
@@ -122,7 +142,7 @@ pub async fn start(
     // The two that mostly sleep share a thread.
     let derived = rt::thread();
     let (leases, renewals) = (state.machine.lease_reader(), Arc::<Renewals>::default());
-    let lease_keeper = base.lease_keeper(&derived, &leases, &renewals);
+    let lease_keeper = base.lease_keeper(&derived, &leases, &renewals, activity.clone());
     let auth = base.auth(&state.machine, provider.clone())?;
     base.compactor(&derived);
     base.corruption(&derived, checker);
@@ -231,6 +251,7 @@ pub async fn start(
         core,
         reads,
         admission,
+        activity,
         serving,
         raft,
         store,
@@ -334,6 +355,7 @@ impl Base<'_> {
         thread: &ArbiterHandle,
         leases: &LeaseReader,
         renewals: &Arc<Renewals>,
+        activity: Arc<Activity>,
     ) -> Recipient<ToLeaseKeeper> {
         let checkpoints = self.config.experimental_enable_lease_checkpoint;
         let terms = lease_keeper::Terms {
@@ -342,8 +364,10 @@ impl Base<'_> {
         };
         let (leases, renewals) = (leases.clone(), renewals.clone());
         let (shared, clock) = (self.shared.clone(), self.clock.clone());
+        let listener = Arc::new(move |expired| activity.lease_expired(expired));
         let keeper = rt::supervise(thread, clock.clone(), move || {
             LeaseKeeper::new(&leases, terms, renewals.clone(), shared.clone(), clock.clone())
+                .with_listener(listener.clone())
         });
         keeper.recipient()
     }

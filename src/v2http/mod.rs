@@ -5,6 +5,7 @@
 //! The tree that it reads and watches is this member's (`actors/store/tree.rs`).
 
 mod answer;
+mod audit;
 mod auth;
 mod form;
 mod keys;
@@ -15,6 +16,7 @@ mod stats;
 use crate::actors::handle::{Core, Node as _};
 use crate::grpc::admission::Admission;
 use crate::http::paths::detour;
+use audit::AuditedRequest;
 use auth::Users;
 use axum::Router;
 use axum::body::Body;
@@ -23,7 +25,10 @@ use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderValue, Method, Response, StatusCode};
 use axum::response::IntoResponse as _;
 use axum::routing::any;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use rusd_base::clock::{Clock as _, SystemClock};
+use rusd_obs::audit::AuditLog;
 use rusd_transport::app::PeerInfo;
 use rusd_transport::http1::Signal;
 use rusd_transport::response::{Answer, allow, failure, plain};
@@ -46,6 +51,7 @@ pub struct Api {
     ensured: AtomicBool,
     /// Ends those who wait for events.
     stopping: Signal,
+    audit_log: Option<Arc<AuditLog>>,
 }
 
 /// What of a request is looked at again and again.
@@ -66,6 +72,17 @@ impl Call {
         }
     }
 
+    /// The name and password of HTTP basic authentication.
+    fn basic_credentials(&self) -> Option<(String, String)> {
+        let header = self.authorization.as_ref()?.as_bytes();
+        let (kind, encoded) = header.split_at_checked(b"Basic ".len())?;
+        if !kind.eq_ignore_ascii_case(b"Basic ") {
+            return None;
+        }
+        let decoded = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
+        decoded.split_once(':').map(|(name, password)| (name.to_owned(), password.to_owned()))
+    }
+
     /// Whether it changes nothing.
     fn reads(&self) -> bool {
         [Method::GET, Method::HEAD].contains(&self.method)
@@ -81,7 +98,11 @@ impl Api {
         stopping: Signal,
     ) -> Api {
         let (start, ensured) = (SystemClock.now(), AtomicBool::new(false));
-        Api { node, admission, start, certificates, ensured, stopping }
+        Api { node, admission, start, certificates, ensured, stopping, audit_log: None }
+    }
+
+    pub fn with_audit_log(self, audit_log: Option<Arc<AuditLog>>) -> Api {
+        Api { audit_log, ..self }
     }
 
     pub fn router(self) -> Router {
@@ -133,10 +154,18 @@ impl Api {
 }
 
 async fn serve(State(api): State<Arc<Api>>, request: Request) -> Response<Body> {
-    match detour(request.method(), request.uri()) {
-        Some(elsewhere) => elsewhere,
-        None => api.answer(request).await.into_response(),
+    if let Some(elsewhere) = detour(request.method(), request.uri()) {
+        return elsewhere;
     }
+    let Some(log) = &api.audit_log else { return api.answer(request).await.into_response() };
+    let (mut audited, call) = (AuditedRequest::new(log, &request), Call::of(&request));
+    // Only a write can be trusted to have its password checked: some reads are open to all.
+    if !call.reads() && api.users().are_enabled().await {
+        audited.user = call.basic_credentials().map(|(name, _)| name).unwrap_or_default();
+    }
+    let response = api.answer(request).await.into_response();
+    audited.status = Some(response.status());
+    response
 }
 
 fn missing() -> Response<Body> {

@@ -449,6 +449,10 @@ pub const FLAGS: &[Flag] = &[
     f(UNSAFE, "force-new-cluster", Bool, "false", W, "Make a cluster of one member out of this member's data."),
     f(UNSAFE, "unsafe-no-fsync", Bool, "false", W, "Do not wait for the disk; a crash loses data."),
 
+    f(BEYOND, "audit-log", Text, "", W, "File that gets a JSON line for each write, administrative call and denied call."),
+    f(BEYOND, "audit-log-exclude-prefixes", Texts, "", W, "Key prefixes to leave out of the audit log. Denied calls are still logged."),
+    f(BEYOND, "audit-log-reads", Bool, "false", W, "Include reads and new watchers in the audit log."),
+    f(BEYOND, "audit-log-rotation-config-json", Text, "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}", W, "Rotation of the audit log, as in --log-rotation-config-json."),
     f(BEYOND, "auto-defrag", Bool, "true", W, "Defragment in the background when more than half of the database file stays free, or when free space brings it near the quota."),
     f(BEYOND, "client-cert-allowed-cn", Texts, "", W, "Common names of which a client certificate must have one; etcd has only the key for it."),
     f(BEYOND, "feature-gates", Gates, "", W, "What etcd switches so since 3.6 instead of by experimental flags, as Name=true,Name=false."),

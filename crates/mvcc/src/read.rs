@@ -82,6 +82,11 @@ impl Reader {
         self.shared().compact_revision()
     }
 
+    /// Whether `key` exists, by the index alone. It may see a write that is not published yet.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        self.shared().index.head(key).is_some_and(|head| !head.tombstone)
+    }
+
     /// etcd's Range. The header holds the current revision only. [`Error::Corrupt`] stands for an
     /// engine that failed or lost a row.
     pub fn range(&self, request: &rpc::RangeRequest) -> Result<rpc::RangeResponse> {

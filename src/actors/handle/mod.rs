@@ -1,6 +1,7 @@
 //! What the edges hold: cheap clones that hide the actors' addresses.
 
 pub mod auth;
+pub mod lease;
 pub mod tree;
 pub mod watch;
 

@@ -5,6 +5,7 @@ use rusd_base::backpressure::{StreamBuffer, WatchPool};
 use rusd_base::limits::{WATCH_JOIN_BYTES_MAX, WATCH_STREAM_RESPONSES_MAX};
 use rusd_mvcc::watch::{Delivery, Spec, StreamId, WatchRefusal};
 use rusd_obs::metrics::metrics;
+use rusd_stats::Client;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
@@ -49,9 +50,16 @@ fn events_in(delivery: &Delivery) -> usize {
 pub struct Outlet {
     notices: mpsc::UnboundedSender<Notice>,
     buffer: Arc<StreamBuffer>,
+    /// For the list of watchers.
+    pub(crate) client: Client,
 }
 
 impl Outlet {
+    /// The responses that the client has not taken, and their bytes.
+    pub(crate) fn queued(&self) -> (usize, usize) {
+        self.buffer.waiting()
+    }
+
     pub(crate) fn send(&self, notice: Notice) {
         // A stream that has gone says so by itself.
         let _ = self.notices.send(notice);
@@ -75,6 +83,8 @@ impl Outlet {
 #[derive(Debug)]
 pub enum Ask {
     Open(Outlet),
+    /// Names the stream's client. It has no response.
+    SetClient(Client),
     /// A watcher from `start` on; 0 is from now.
     Create {
         id: i64,
@@ -118,7 +128,7 @@ impl Watching {
     pub fn open(stream: StreamId, tell: Tell, pool: Arc<WatchPool>) -> Watching {
         let (sender, notices) = mpsc::unbounded_channel();
         let buffer = Arc::new(StreamBuffer::new(WATCH_STREAM_RESPONSES_MAX, pool));
-        let outlet = Outlet { notices: sender, buffer: buffer.clone() };
+        let outlet = Outlet { notices: sender, buffer: buffer.clone(), client: Client::default() };
         tell(Request { stream, ask: Ask::Open(outlet) });
         metrics().watch_streams.inc();
         Watching { stream, tell, notices, held: None, buffer }
@@ -137,6 +147,11 @@ impl Watching {
 
     fn ask(&self, ask: Ask) {
         (self.tell)(Request { stream: self.stream, ask });
+    }
+
+    /// Names the client in the list of watchers.
+    pub fn set_client(&self, client: Client) {
+        self.ask(Ask::SetClient(client));
     }
 
     /// Asks for a watcher; answered by [`Notice::Created`].

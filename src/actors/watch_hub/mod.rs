@@ -6,8 +6,11 @@
 //! The table of watchers outlives a panic of the hub: the next life recovers it, and every stream
 //! goes on from what it was given.
 
+mod list;
 #[cfg(test)]
 pub(crate) mod tests;
+
+pub use list::WatcherList;
 
 use crate::actors::feed::{Batch, Events, Fed, Feed};
 use crate::actors::handle::watch::{Ask, EVERY_WATCHER, Notice, Outlet, Request, Tell, Watching};
@@ -28,6 +31,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// A pass that failed is tried again after this long.
 const PASS_RETRY: Duration = Duration::from_millis(100);
@@ -36,24 +40,41 @@ const PASS_RETRY: Duration = Duration::from_millis(100);
 #[rtype(result = "()")]
 struct PassRead(Result<Outcome, String>);
 
+/// Requests up to `limit` watchers. The statistics service sends one at a time.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct ListWatchers {
+    limit: usize,
+    reply: oneshot::Sender<WatcherList>,
+}
+
 /// Opens watch streams; hides the hub's address.
 #[derive(Clone)]
 pub struct WatchHandle {
     tell: Tell,
+    lister: Recipient<ListWatchers>,
     streams: Arc<AtomicU64>,
     pool: Arc<WatchPool>,
 }
 
 impl WatchHandle {
     pub fn new(hub: WatchHubAddr, pool: Arc<WatchPool>) -> WatchHandle {
+        let lister = hub.clone().recipient();
         let tell = Arc::new(move |request| hub.do_send(request));
-        WatchHandle { tell, streams: Arc::default(), pool }
+        WatchHandle { tell, lister, streams: Arc::default(), pool }
     }
 
     /// The way for asks, for a node that is none.
     #[cfg(test)]
     pub(crate) fn tell(&self) -> Tell {
         self.tell.clone()
+    }
+
+    /// The `limit` watchers that are furthest behind; none if the hub is restarted meanwhile.
+    pub async fn list(&self, limit: usize) -> WatcherList {
+        let (reply, list) = oneshot::channel();
+        self.lister.do_send(ListWatchers { limit, reply });
+        list.await.unwrap_or_default()
     }
 
     pub fn open(&self) -> Watching {
@@ -184,6 +205,10 @@ impl WatchHub {
                 table.outlets.insert(stream, outlet);
                 return;
             }
+            Ask::SetClient(client) => {
+                table.outlets.entry(stream).and_modify(|outlet| outlet.client = client);
+                return;
+            }
             Ask::Close => {
                 watchers.close(stream);
                 table.outlets.remove(&stream);
@@ -256,6 +281,15 @@ impl Handles<Request> for WatchHub {
     fn handle(&mut self, Request { stream, ask }: Request, life: &mut Life<'_, Self>) {
         self.answer(stream, ask);
         self.follow_up(life);
+    }
+}
+
+impl Handles<ListWatchers> for WatchHub {
+    fn handle(&mut self, ListWatchers { limit, reply }: ListWatchers, _: &mut Life<'_, Self>) {
+        if !reply.is_closed() {
+            let Table { watchers, outlets, .. } = &self.table;
+            let _ = reply.send(list::list(watchers, outlets, self.reader.revision(), limit));
+        }
     }
 }
 

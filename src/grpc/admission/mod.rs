@@ -24,6 +24,8 @@ mod throttle;
 
 pub use permit::Permit;
 
+use super::activity::Phase;
+use super::current_call::PhaseTimer;
 use AdmissionError::Busy;
 use bytes::Bytes;
 use driver::{State, Ticket};
@@ -143,7 +145,7 @@ impl Admission {
         if let Some(cost) = estimate(request, INLINE_ESTIMATE_KEYS) {
             return Ok(cost);
         }
-        let request = request.clone();
+        let (request, _timer) = (request.clone(), PhaseTimer::start(Phase::Admission));
         self.run(flow, CHUNK_BYTES, move || estimate(&request, u64::MAX).unwrap_or_default()).await
     }
 
@@ -177,10 +179,12 @@ impl Admission {
             None => Duration::ZERO,
         };
         if !delay.is_zero() {
+            let _timer = PhaseTimer::start(Phase::Admission);
             tokio::time::sleep(delay).await;
         }
         let mut permit = Permit::new(self, flow);
         if is_shared || !delay.is_zero() {
+            let _timer = PhaseTimer::start(Phase::Admission);
             permit.proposal = self.acquire(key, Claim::proposal(bytes), delay).await;
         }
         if bytes >= SMALL_WRITE_BYTES || response.memory_bytes > CHUNK_BYTES {
@@ -205,7 +209,7 @@ impl Admission {
 
     /// Waits for memory, and reports a rejection.
     async fn reserve(self: &Arc<Self>, flow: &Flow, claim: Result<Claim>) -> Result<Arc<Ticket>> {
-        let key = self.key(flow);
+        let (key, _timer) = (self.key(flow), PhaseTimer::start(Phase::Admission));
         let ticket = async { self.acquire(key, claim?, Duration::ZERO).await.ok_or(Busy) }.await;
         ticket.inspect_err(|error| self.reporter.rejected(flow, *error, self.config.clock.now()))
     }

@@ -2,6 +2,8 @@
 
 use super::driver::{Listener, Ticket};
 use super::{Admission, CHUNK_BYTES, Flow, Result};
+use crate::grpc::activity::Phase;
+use crate::grpc::current_call::PhaseTimer;
 use http::Response;
 use parking_lot::Mutex;
 use rusd_mvcc::backend::{PinMeter, PinUsage};
@@ -37,7 +39,10 @@ impl Permit {
     ) -> Result<T> {
         match self.scanned_bytes {
             None => Ok(read()),
-            Some(bytes) => self.run(bytes, read).await,
+            Some(bytes) => {
+                let _timer = PhaseTimer::start(Phase::Apply);
+                self.run(bytes, read).await
+            }
         }
     }
 

@@ -7,8 +7,6 @@ use crate::actors::handle::tree::{Refusal, Told};
 use crate::v2http::answer::Failure;
 use crate::v2http::{Api, Call};
 use axum::http::StatusCode;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use rusd_base::gojson;
 use rusd_cluster::v2::{Code, Event, path};
@@ -87,16 +85,10 @@ impl Users<'_> {
     }
 
     async fn by_password(&self, call: &Call) -> Option<User> {
-        let said = call.authorization.as_ref()?.as_bytes();
-        let (kind, said) = said.split_at_checked(b"Basic ".len())?;
-        if !kind.eq_ignore_ascii_case(b"Basic ") {
-            return None;
-        }
-        let said = String::from_utf8(STANDARD.decode(said).ok()?).ok()?;
-        let (name, password) = said.split_once(':')?;
-        let user = self.user(name, false).await.ok()?;
+        let (name, password) = call.basic_credentials()?;
+        let user = self.user(&name, false).await.ok()?;
         let hash = Bytes::from(user.password.clone());
-        let is_right = self.api.node.auth.verify(password.to_owned(), hash).await;
+        let is_right = self.api.node.auth.verify(password, hash).await;
         if is_right != Ok(true) {
             tracing::warn!("user-name" = name, "incorrect password");
             return None;

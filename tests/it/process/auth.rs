@@ -13,9 +13,9 @@ const READ: i32 = 0;
 const READWRITE: i32 = 2;
 
 /// Flags of members whose passwords are quickly hashed.
-const QUICK: &[&str] = &["--bcrypt-cost", "4"];
+pub(super) const QUICK: &[&str] = &["--bcrypt-cost", "4"];
 
-fn with_token<T>(token: &str, message: T) -> Request<T> {
+pub(super) fn with_token<T>(token: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     if !token.is_empty() {
         request.metadata_mut().insert("token", token.parse().unwrap());
@@ -27,7 +27,7 @@ fn password(name: &str) -> String {
     format!("{name}'s password")
 }
 
-async fn log_in(member: &Member, name: &str) -> Result<String, Status> {
+pub(super) async fn log_in(member: &Member, name: &str) -> Result<String, Status> {
     log_in_with(member, name, &password(name)).await
 }
 
@@ -55,7 +55,7 @@ async fn give(member: &Member, token: &str, role: &str, perm_type: i32, key: &st
 }
 
 /// Users `root` and `u` with passwords; `u` has role `r` for keys with `a`.
-async fn enable(member: &Member) {
+pub(super) async fn enable(member: &Member) {
     let mut auth = member.auth();
     for name in ["root", "u"] {
         let (name, password) = (name.to_owned(), password(name));

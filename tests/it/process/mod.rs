@@ -2,6 +2,7 @@
 
 mod admission;
 mod answers;
+mod audit;
 mod auth;
 mod auto_defrag;
 mod behind;
@@ -44,6 +45,7 @@ mod restart;
 mod s3_mock;
 mod settings;
 mod snapshot;
+mod stats;
 mod system_integration;
 mod tcpproxy;
 mod traces;

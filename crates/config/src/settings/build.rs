@@ -1,8 +1,8 @@
 //! A `Config` out of checked values.
 
 use super::checks::{
-    auto_compaction, check_bind, check_experimental, check_hosts, check_memory, check_timing,
-    check_tracing, clamp, log_config, tls_versions,
+    audit_config, auto_compaction, check_bind, check_experimental, check_hosts, check_memory,
+    check_timing, check_tracing, clamp, log_config, tls_versions,
 };
 use super::{
     ClusterState, Config, ConfigError, DefaultHost, DiscoveryConfig, MetricsDetail, TlsConfig,
@@ -330,6 +330,7 @@ impl Config {
             quota_backend_bytes: v.i64("quota-backend-bytes"),
             memory_limit: v.u64("memory-limit"),
             auto_defrag: v.bool("auto-defrag"),
+            audit_log: audit_config(v)?,
             max_txn_ops: count("max-txn-ops"),
             max_request_bytes: count("max-request-bytes"),
             max_concurrent_streams: match narrow(v.u64("max-concurrent-streams"), u32::MAX) {

@@ -6,6 +6,7 @@ use crate::values::Values;
 use rusd_base::govalue;
 use rusd_base::memory_limit::LIMIT_MIN;
 use rusd_base::url::{self, Url, split_host_port};
+use rusd_obs::audit::AuditConfig;
 use rusd_obs::log::{Level, LogConfig, Note, Rotation};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -56,6 +57,23 @@ pub(super) fn log_config(v: &Values) -> Result<LogConfig, ConfigError> {
         }
     };
     Ok(LogConfig { level, outputs, rotation, is_console })
+}
+
+pub(super) fn audit_config(v: &Values) -> Result<Option<AuditConfig>, ConfigError> {
+    let path = v.text("audit-log").to_owned();
+    let includes_reads = v.bool("audit-log-reads");
+    let mut excluded_prefixes = v.list("audit-log-exclude-prefixes");
+    excluded_prefixes.retain(|prefix| !prefix.is_empty());
+    let rotation = serde_json::from_str(v.text("audit-log-rotation-config-json"))
+        .map_err(|why| format!("invalid --audit-log-rotation-config-json: {why}"))?;
+    let config = AuditConfig { path, includes_reads, excluded_prefixes, rotation };
+    if !config.path.is_empty() {
+        Ok(Some(config))
+    } else if config == AuditConfig::default() {
+        Ok(None)
+    } else {
+        Err("the --audit-log-* flags need --audit-log".to_string().into())
+    }
 }
 
 pub(super) fn check_bind(urls: &[Url]) -> Result<(), String> {

@@ -13,6 +13,7 @@ pub use start::parse_cluster;
 
 use rusd_base::release::Release;
 use rusd_base::url::Url;
+use rusd_obs::audit::AuditConfig;
 use rusd_obs::log::{LogConfig, Note};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -64,6 +65,8 @@ pub struct Config {
     pub memory_limit: u64,
     /// Whether the member defragments by itself.
     pub auto_defrag: bool,
+    /// `None` without `--audit-log`.
+    pub audit_log: Option<AuditConfig>,
     pub max_txn_ops: usize,
     pub max_request_bytes: usize,
     pub max_concurrent_streams: u32,

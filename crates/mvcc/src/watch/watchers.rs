@@ -146,6 +146,12 @@ impl Watchers {
         self.head
     }
 
+    /// The stream, ID and keys of each watcher, and its next revision if it is unsynced.
+    pub fn positions(&self) -> impl Iterator<Item = (StreamId, i64, &Spec, Option<i64>)> {
+        let live = self.slots.iter().flatten().filter(|w| w.state != WatcherState::Compacted);
+        live.map(|w| (w.stream, w.id, &*w.spec, w.state.lags().then_some(w.next)))
+    }
+
     pub(super) fn watcher(&self, slot: u32) -> Option<&Watcher> {
         self.slots.get(slot as usize)?.as_ref()
     }

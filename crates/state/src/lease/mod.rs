@@ -102,6 +102,12 @@ impl LeaseReader {
         keys_of(&shared, id).collect()
     }
 
+    /// The first `max` keys of a lease, in order.
+    pub fn first_keys(&self, id: LeaseId, max: usize) -> Vec<Bytes> {
+        let shared = self.shared();
+        keys_of(&shared, id).take(max).collect()
+    }
+
     pub fn lease_of(&self, key: &[u8]) -> Option<LeaseId> {
         self.shared().lease_of.get(key).map(|entry| LeaseId(*entry.value()))
     }

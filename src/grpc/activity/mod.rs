@@ -1,0 +1,15 @@
+//! What clients do on this member, for the statistics service and the audit log.
+//!
+//! Each call has a [`CallRecord`], which its handler fills in through `current_call.rs`. When the
+//! call ends, the record goes to the member's [`Activity`]. A write to keys or leases is audited
+//! earlier, when its proposal ends (`proposal.rs`).
+
+mod audit_rules;
+mod member;
+mod record;
+mod write_plan;
+
+pub(super) use audit_rules::{admin_target, result_of_proposal};
+pub use member::{Activity, ActivityConfig};
+pub(super) use record::{CallRecord, Phase};
+pub(super) use write_plan::WritePlan;

@@ -1,0 +1,130 @@
+//! Proposals, with their effects recorded for the statistics and the audit log.
+//!
+//! A proposal may be applied after its client has gone. With an audit log it is therefore followed
+//! to its end on a task of its own, so that its line has the real result.
+
+use super::activity::{WritePlan, admin_target, result_of_proposal};
+use super::current_call;
+use super::observer::Call;
+use crate::actors::handle::{Answer, NodeHandle};
+use rusd_base::error::Result;
+use rusd_mvcc::Reader;
+use rusd_obs::audit::AuditResult;
+use rusd_pb::etcdserverpb as rpc;
+use rusd_state::apply::Reply;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+
+/// Proposals that are followed without a client, each until the request timeout at most. Further
+/// ones are audited with an unknown result.
+const ORPHANS_MAX: usize = 1024;
+static ORPHANS: Semaphore = Semaphore::const_new(ORPHANS_MAX);
+
+/// Proposes `entry` for the current call.
+pub(super) fn propose<'a>(
+    node: &'a NodeHandle,
+    reader: &Reader,
+    entry: rpc::InternalRaftRequest,
+) -> impl Future<Output = Result<Reply>> + Send + use<'a> {
+    let (reply, write) = match PendingWrite::begin(node, reader, &entry) {
+        Some(write) if write.is_audited() => (audited(node.clone(), Box::new(entry), write), None),
+        write => (node.propose(entry), write),
+    };
+    async move {
+        let reply = current_call::raft_wait(reply).await;
+        if let Some(write) = write {
+            write.end(node, &reply);
+        }
+        reply
+    }
+}
+
+fn audited<'a>(
+    node: NodeHandle,
+    entry: Box<rpc::InternalRaftRequest>,
+    write: PendingWrite,
+) -> Answer<'a, Result<Reply>> {
+    Box::pin(FinishOnDrop(Some(Box::pin(async move {
+        let reply = node.propose(*entry).await;
+        write.end(&node, &reply);
+        reply
+    }))))
+}
+
+/// A proposed write to keys or leases. If it is dropped before its end, its result is unknown.
+struct PendingWrite {
+    call: Arc<Call>,
+    plan: Option<WritePlan>,
+}
+
+impl PendingWrite {
+    fn begin(
+        node: &NodeHandle,
+        reader: &Reader,
+        entry: &rpc::InternalRaftRequest,
+    ) -> Option<PendingWrite> {
+        let call = current_call::get()?;
+        let (record, leases) = (call.record()?, node.core().map(|core| &core.leases));
+        let Some(plan) = WritePlan::of(entry, reader, leases, record.is_audited()) else {
+            record.set_admin_target(|| admin_target(entry));
+            return None;
+        };
+        record.proposed();
+        Some(PendingWrite { call, plan: Some(plan) })
+    }
+
+    fn is_audited(&self) -> bool {
+        self.call.record().is_some_and(|record| record.is_audited())
+    }
+
+    fn end(mut self, node: &NodeHandle, reply: &Result<Reply>) {
+        let Some((record, plan)) = self.call.record().zip(self.plan.take()) else { return };
+        if let (Ok(Reply::LeaseGrant(grant)), Some(core)) = (reply, node.core()) {
+            record.activity().lease_granted(grant.id, &record.client(), &core.leases);
+        }
+        let outcome = plan.outcome(reply.as_ref().ok());
+        match reply {
+            Ok(_) => record.proposal_ended(outcome, AuditResult::Ok, ""),
+            Err(error) => record.proposal_ended(outcome, result_of_proposal(*error), error.text()),
+        }
+    }
+}
+
+impl Drop for PendingWrite {
+    fn drop(&mut self) {
+        if let Some((record, plan)) = self.call.record().zip(self.plan.take()) {
+            record.proposal_ended(plan.outcome(None), AuditResult::Unknown, "context canceled");
+        }
+    }
+}
+
+/// A proposal that goes on as a task if it is dropped before its end.
+struct FinishOnDrop(Option<Answer<'static, Result<Reply>>>);
+
+impl Future for FinishOnDrop {
+    type Output = Result<Reply>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<Reply>> {
+        let Some(proposal) = &mut self.0 else { return Poll::Pending };
+        let reply = ready!(proposal.as_mut().poll(cx));
+        self.0 = None;
+        Poll::Ready(reply)
+    }
+}
+
+impl Drop for FinishOnDrop {
+    fn drop(&mut self) {
+        if let Some(proposal) = self.0.take()
+            && let (Ok(permit), Ok(runtime)) = (ORPHANS.try_acquire(), Handle::try_current())
+        {
+            runtime.spawn(async move {
+                // The proposal records its own result.
+                let _ = proposal.await;
+                drop(permit);
+            });
+        }
+    }
+}

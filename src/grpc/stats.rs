@@ -1,0 +1,66 @@
+//! rusd's statistics service (`proto/stats.proto`).
+
+use super::edge::Edge;
+use super::who;
+use rusd_base::threads;
+use rusd_pb::rusdpb::stats_request::Section;
+use rusd_pb::rusdpb::{StatsRequest, StatsResponse, stats_server};
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+use tonic::{Request, Response, Status};
+
+/// Most watchers in a response.
+const WATCHERS_MAX: usize = 4096;
+/// Reports that are made at a time. Each copies the tables.
+const REPORTS_MAX: usize = 1;
+
+pub struct Service {
+    edge: Arc<Edge>,
+    reports: Arc<Semaphore>,
+}
+
+impl Service {
+    pub fn new(edge: Arc<Edge>) -> Service {
+        Service { edge, reports: Arc::new(Semaphore::new(REPORTS_MAX)) }
+    }
+}
+
+/// The number of rows of `section` that `request` asks for.
+fn rows(request: &StatsRequest, section: Section) -> usize {
+    let is_wanted = request.sections.is_empty() || request.sections.contains(&section.into());
+    match request.limit {
+        _ if !is_wanted => 0,
+        0 => usize::MAX,
+        limit => limit as usize,
+    }
+}
+
+#[tonic::async_trait]
+impl stats_server::Stats for Service {
+    async fn stats(
+        &self,
+        request: Request<StatsRequest>,
+    ) -> Result<Response<StatsResponse>, Status> {
+        self.edge.require_admin(&who::calls(&request)).await?;
+        let request = request.into_inner();
+        let permit = self.reports.clone().acquire_owned().await;
+
+        let limit = rows(&request, Section::Watchers).min(WATCHERS_MAX);
+        let watchers = match self.edge.node.core() {
+            Some(core) if limit > 0 => core.watch_hub.list(limit).await,
+            _ => Default::default(),
+        };
+        let edge = self.edge.clone();
+        let report = threads::blocking(move || {
+            let (_permit, leases) = (permit, edge.node.core().map(|core| &core.leases));
+            edge.options.activity.report(|section| rows(&request, section), leases)
+        });
+        let report = report.await.map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(StatsResponse {
+            header: self.edge.header(),
+            watchers: watchers.rows,
+            watcher_count: watchers.count,
+            ..report
+        }))
+    }
+}
