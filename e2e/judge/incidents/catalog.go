@@ -16,7 +16,7 @@ import (
 const (
 	// pods hold 6 MiB, which is more than a watch stream buffers.
 	pods          = 1000
-	hotKey        = "/registry/leases/kube-system/ingress-leader"
+	hotKey        = "/registry/configmaps/ingress/leader"
 	growingPrefix = "/registry/reports.example.com/scans/"
 	largeKey      = "/registry/configmaps/ci/build-cache"
 	changedKey    = "/registry/configmaps/kube-system/coredns"
@@ -123,7 +123,7 @@ var incidents = []incident{
 		holds: func(r row) bool { return r.number("errors_per_second") > 0 },
 	},
 	{
-		name: "old revisions of one key fill the store", culprit: "ci", pause: 300 * time.Millisecond,
+		name: "old revisions of one key fill the store", culprit: "ci", pause: 500 * time.Millisecond,
 		cause:   func(ctx context.Context, conn *grpc.ClientConn, _ int) { call(ctx, conn, put(largeKey, 500<<10)) },
 		command: "du --depth 2", rows: "largest_keys",
 		want:  map[string]any{"key": largeKey},

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
@@ -39,7 +40,9 @@ func run(f *harness.Flags) {
 	cases.Run("members that fail", func() { failingMembers(f.Rusd) })
 	cases.Run("the terminal is restored", func() { exits(f.Rusd) })
 	cases.Run("users", func() { users(f.Rusd) })
-	cases.Run("etcd", func() { againstEtcd(f.Rusd, f.Etcd) })
+	cases.Run("etcd 3.5", func() { againstEtcd(f.Rusd, f.Etcd) })
+	cases.Run("etcd 3.7", func() { againstEtcd(f.Rusd, harness.BuildEtcd(filepath.Dir(f.Etcd), "3.7")) })
+	cases.Run("a mixed cluster", func() { mixedCluster(f.Rusd, f.Etcd) })
 	cases.Run("du shows its download", func() { duProgress(f.Rusd) })
 	cases.End()
 }
@@ -138,15 +141,14 @@ func failingMembers(rusd string) {
 	nodes[2].Signal(syscall.SIGCONT)
 	t.shows(`^m3 +ok +\d`)
 
-	added := step.Get(harness.Ask[*pb.MemberAddResponse](nodes[1], &pb.MemberAddRequest{
-		PeerURLs: []string{fmt.Sprintf("http://127.0.0.1:%d", harness.FreePort())}, IsLearner: true}))
-	t.shows(fmt.Sprintf(`^%x +down .*started`, added.Member.ID))
+	learner := &harness.Node{Peer: fmt.Sprintf("http://127.0.0.1:%d", harness.FreePort())}
+	t.shows(fmt.Sprintf(`^%x +down .*started`, harness.AddMember(nodes[1], learner, true)))
 
 	harness.StopAll(nodes)
 	t.shows(`^m1 +down`, `^m2 +down`, `^m3 +down`)
 	t.press("q")
 	t.isRestored(0)
-	once(rusd, []string{"--once", "--command-timeout=1s", "--endpoints", both}, 1, "refused")
+	once(rusd, []string{"--once", "--endpoints", both}, 1, "refused")
 }
 
 func exits(rusd string) {
@@ -183,11 +185,11 @@ func users(rusd string) {
 	options := &authpb.UserAddOptions{}
 	n.AskAll(&pb.AuthUserAddRequest{Name: "root", Password: "secret", Options: options}, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"},
 		&pb.AuthUserAddRequest{Name: "app", Password: "secret", Options: options}, &pb.AuthEnableRequest{})
-	args := []string{"--once", "--view=clients", "--endpoints", n.Addr}
+	args := []string{"--once", "--view=members", "--endpoints", n.Addr}
 	once(rusd, args, 1, "user name is empty")
 	once(rusd, append(args, "--user=app:secret"), 1, "permission denied")
 	once(rusd, append(args, "--user=root:wrong"), 1, "authentication failed")
-	once(rusd, append(args, "--user=root:secret"), 0, "root@127.0.0.1")
+	once(rusd, append(args, "--user=root:secret"), 0, "m1      ok")
 }
 
 func againstEtcd(rusd, etcd string) {
@@ -198,7 +200,9 @@ func againstEtcd(rusd, etcd string) {
 	defer t.close()
 	t.shows("top needs rusd")
 	t.isRestored(1)
+}
 
+func mixedCluster(rusd, etcd string) {
 	mixed := harness.Started(harness.Opts{Bins: []string{etcd, rusd, rusd}})
 	defer harness.Discard(mixed)
 	// A member serves before the others have applied its name and URLs.

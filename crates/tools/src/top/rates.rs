@@ -115,6 +115,17 @@ impl SortKey {
         }
     }
 
+    pub fn description(self) -> &'static str {
+        match self {
+            SortKey::Time => "time spent",
+            SortKey::BytesIn => "bytes in",
+            SortKey::BytesOut => "bytes out",
+            SortKey::Throttled => "time throttled",
+            SortKey::Created => "keys created",
+            SortKey::Calls | SortKey::P99 | SortKey::Errors => self.name(),
+        }
+    }
+
     pub fn of(self, rates: &UsageRates) -> f64 {
         match self {
             SortKey::Time => rates.time,

@@ -5,7 +5,7 @@ use super::views::View;
 use serde_json::Value;
 
 /// A longer cell shifts the rest of its own line, so that one long key does not widen every line.
-const COLUMN_WIDTH_MAX: usize = 60;
+const COLUMN_WIDTH_MAX: usize = 72;
 const COLUMN_GAP: &str = "  ";
 
 pub fn text(tables: &[(View, Table)]) -> String {

@@ -162,7 +162,7 @@ fn prefixes(members: &[MemberStatus], sort: SortKey) -> Table {
     let mut columns = usage_columns("PREFIX", "prefix");
     columns.push(("LAST CLIENT", "last_client", |(_, it)| Cell::client(it.last_client)));
     let evictions = evictions(members, |response| response.prefixes_evicted);
-    Table::new(&rows, &columns, format!("Prefixes by {}{evictions}", sort.name()))
+    Table::new(&rows, &columns, format!("Prefixes by {}{evictions}", sort.description()))
 }
 
 fn clients(members: &[MemberStatus], sort: SortKey) -> Table {
@@ -176,7 +176,7 @@ fn clients(members: &[MemberStatus], sort: SortKey) -> Table {
     );
     let rows = busiest_first(sums.into_iter().map(|(name, sum)| (Cell::client(name), sum)), sort);
     let evictions = evictions(members, |response| response.clients_evicted);
-    let note = format!("Clients by {}{evictions}", sort.name());
+    let note = format!("Clients by {}{evictions}", sort.description());
     Table::new(&rows, &usage_columns("CLIENT", "client"), note)
 }
 
