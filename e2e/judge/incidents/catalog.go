@@ -14,8 +14,6 @@ import (
 )
 
 const (
-	// pods hold 6 MiB, which is more than a watch stream buffers.
-	pods          = 1000
 	hotKey        = "/registry/configmaps/ingress/leader"
 	growingPrefix = "/registry/reports.example.com/scans/"
 	largeKey      = "/registry/configmaps/ci/build-cache"
@@ -66,8 +64,8 @@ var incidents = []incident{
 		name: "a watcher does not read", culprit: "stuck-operator",
 		cause: func(ctx context.Context, conn *grpc.ClientConn, _ int) {
 			stream := step.Get(pb.NewWatchClient(conn).Watch(ctx))
-			// Several, since the client's library reads ahead by up to 16 MiB.
-			for range 8 {
+			// Enough to overflow the member's buffer, and the 16 MiB that the client's library reads ahead.
+			for range 32 {
 				step.Must(stream.Send(harness.CreateWatch(&pb.WatchCreateRequest{
 					Key: []byte("/registry/pods/"), RangeEnd: end("/registry/pods/"), StartRevision: 1})))
 			}
@@ -123,8 +121,8 @@ var incidents = []incident{
 		holds: func(r row) bool { return r.number("errors_per_second") > 0 },
 	},
 	{
-		name: "old revisions of one key fill the store", culprit: "ci", pause: 500 * time.Millisecond,
-		cause:   func(ctx context.Context, conn *grpc.ClientConn, _ int) { call(ctx, conn, put(largeKey, 500<<10)) },
+		name: "old revisions of one key fill the store", culprit: "ci", pause: 400 * time.Millisecond,
+		cause:   func(ctx context.Context, conn *grpc.ClientConn, _ int) { call(ctx, conn, put(largeKey, 200<<10)) },
 		command: "du --depth 2", rows: "largest_keys",
 		want:  map[string]any{"key": largeKey},
 		holds: func(r row) bool { return r.number("old_bytes") > r.number("live_bytes") },

@@ -30,6 +30,10 @@ const (
 	diagnosisLimit = 10 * time.Second
 	// warmUp lets the workload fill the statistics before an incident begins.
 	warmUp = 2 * time.Second
+	// headStart lets an incident take effect before the first command. It counts towards diagnosisLimit.
+	headStart = time.Second
+	// pods is the size of the workload's store: 1.2 MiB.
+	pods = 200
 	// runSlice is the length of one run of the workload, which is repeated until the incident is diagnosed.
 	runSlice = 3 * time.Second
 	// shownLines is how much of a command's text output --show prints.
@@ -109,7 +113,8 @@ func (i incident) play(rusd string, config k8s.Config, show bool) {
 	})
 	began := time.Now()
 	cause := background(func() { i.plant(ctx, members[2]) })
-	err := harness.Eventually(diagnosisLimit, func() error { return i.check(i.diagnose(members)) })
+	time.Sleep(headStart)
+	err := harness.Eventually(diagnosisLimit-headStart, func() error { return i.check(i.diagnose(members)) })
 	elapsed := time.Since(began)
 	if show && err == nil {
 		lines := strings.Split(strings.TrimSpace(string(i.output(members))), "\n")
