@@ -3,10 +3,11 @@
 //! A proposal may be applied after its client has gone. With an audit log it is therefore followed
 //! to its end on a task of its own, so that its line has the real result.
 
-use super::activity::{WritePlan, admin_target, result_of_proposal};
+use super::activity::{CallRecord, WritePlan, admin_target, result_of_proposal};
 use super::current_call;
 use super::observer::Call;
 use crate::actors::handle::{Answer, NodeHandle};
+use futures_util::FutureExt as _;
 use rusd_base::error::Result;
 use rusd_mvcc::Reader;
 use rusd_obs::audit::AuditResult;
@@ -33,13 +34,12 @@ pub(super) fn propose<'a>(
         Some(write) if write.is_audited() => (audited(node.clone(), Box::new(entry), write), None),
         write => (node.propose(entry), write),
     };
-    async move {
-        let reply = current_call::raft_wait(reply).await;
+    // Not an `async` block, which would hold each of these twice while the call waits.
+    current_call::raft_wait(reply).inspect(move |reply| {
         if let Some(write) = write {
-            write.end(node, &reply);
+            write.end(node, reply);
         }
-        reply
-    }
+    })
 }
 
 fn audited<'a>(
@@ -57,7 +57,6 @@ fn audited<'a>(
 /// A proposed write to keys or leases. If it is dropped before its end, its result is unknown.
 struct PendingWrite {
     call: Arc<Call>,
-    plan: Option<WritePlan>,
 }
 
 impl PendingWrite {
@@ -72,16 +71,21 @@ impl PendingWrite {
             record.set_admin_target(|| admin_target(entry));
             return None;
         };
-        record.proposed();
-        Some(PendingWrite { call, plan: Some(plan) })
+        record.proposed(plan);
+        Some(PendingWrite { call })
     }
 
     fn is_audited(&self) -> bool {
         self.call.record().is_some_and(|record| record.is_audited())
     }
 
-    fn end(mut self, node: &NodeHandle, reply: &Result<Reply>) {
-        let Some((record, plan)) = self.call.record().zip(self.plan.take()) else { return };
+    fn take_plan(&self) -> Option<(&CallRecord, WritePlan)> {
+        let record = self.call.record()?;
+        Some((record, record.take_plan()?))
+    }
+
+    fn end(self, node: &NodeHandle, reply: &Result<Reply>) {
+        let Some((record, plan)) = self.take_plan() else { return };
         if let (Ok(Reply::LeaseGrant(grant)), Some(core)) = (reply, node.core()) {
             record.activity().lease_granted(grant.id, &record.client(), &core.leases);
         }
@@ -95,7 +99,7 @@ impl PendingWrite {
 
 impl Drop for PendingWrite {
     fn drop(&mut self) {
-        if let Some((record, plan)) = self.call.record().zip(self.plan.take()) {
+        if let Some((record, plan)) = self.take_plan() {
             record.proposal_ended(plan.outcome(None), AuditResult::Unknown, "context canceled");
         }
     }

@@ -2,7 +2,7 @@
 
 use super::audit_rules::AuditClass;
 use super::member::{Activity, unix_micros};
-use super::write_plan::{WriteOutcome, audit_key, txn_keys};
+use super::write_plan::{WriteOutcome, WritePlan, audit_key, txn_keys};
 use parking_lot::Mutex;
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::error::Error;
@@ -51,6 +51,8 @@ struct CallState {
     responded: Option<Instant>,
     /// When a stream was last sampled.
     sampled: Option<Instant>,
+    /// The plan of the pending proposal. A call has one at a time.
+    plan: Option<WritePlan>,
     has_ended: bool,
     audit: AuditState,
 }
@@ -66,7 +68,7 @@ enum KeyScope {
     Mixed,
 }
 
-/// Empty without an audit log.
+/// What only the audit log needs. Without one, nothing here is allocated.
 #[derive(Default)]
 struct AuditState {
     keys: Vec<AuditKey>,
@@ -206,10 +208,13 @@ impl CallRecord {
     }
 
     /// Records that a write was proposed. [`CallRecord::proposal_ended`] must follow.
-    pub fn proposed(&self) {
-        if self.is_audited() {
-            self.state.lock().audit.has_proposed = true;
-        }
+    pub fn proposed(&self, plan: WritePlan) {
+        let mut state = self.state.lock();
+        (state.plan, state.audit.has_proposed) = (Some(plan), true);
+    }
+
+    pub fn take_plan(&self) -> Option<WritePlan> {
+        self.state.lock().plan.take()
     }
 
     pub fn proposal_ended(&self, outcome: WriteOutcome, result: AuditResult, error: &str) {
