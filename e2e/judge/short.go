@@ -22,7 +22,7 @@ var short = []struct{ name, flags string }{
 	{"http1", "--connections 500"},
 	{"ports", ""},
 	{"du", "--only 3.5"},
-	{"top", "--only view"},
+	{"top", "--only users"},
 	{"pprof", "--profiles 2"},
 	{"dashboard", ""},
 	{"badinput", "--only bytes"},
