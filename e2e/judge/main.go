@@ -15,6 +15,7 @@ import (
 	"rusd/e2e/judge/check"
 	"rusd/e2e/judge/crowd"
 	"rusd/e2e/judge/damage"
+	"rusd/e2e/judge/dashboard"
 	"rusd/e2e/judge/diff"
 	"rusd/e2e/judge/discovery"
 	"rusd/e2e/judge/door"
@@ -25,6 +26,7 @@ import (
 	"rusd/e2e/judge/history"
 	"rusd/e2e/judge/http1"
 	"rusd/e2e/judge/importing"
+	"rusd/e2e/judge/incidents"
 	"rusd/e2e/judge/join"
 	"rusd/e2e/judge/k8sload"
 	"rusd/e2e/judge/kill"
@@ -36,10 +38,12 @@ import (
 	"rusd/e2e/judge/offline"
 	"rusd/e2e/judge/ports"
 	"rusd/e2e/judge/powercut"
+	"rusd/e2e/judge/pprof"
 	"rusd/e2e/judge/randomops"
 	"rusd/e2e/judge/shares"
 	"rusd/e2e/judge/snapshot"
 	"rusd/e2e/judge/soak"
+	"rusd/e2e/judge/top"
 	"rusd/e2e/judge/upgrade"
 	v2 "rusd/e2e/judge/v2"
 	"rusd/e2e/judge/watch"
@@ -56,6 +60,7 @@ var commands = []harness.Command{
 	check.Command,
 	crowd.Command,
 	damage.Command,
+	dashboard.Command,
 	diff.Command,
 	discovery.Command,
 	door.Command,
@@ -66,6 +71,7 @@ var commands = []harness.Command{
 	history.Command,
 	http1.Command,
 	importing.Command,
+	incidents.Command,
 	join.Command,
 	k8sload.Command,
 	kill.Command,
@@ -80,10 +86,12 @@ var commands = []harness.Command{
 	offline.Command,
 	ports.Command,
 	powercut.Command,
+	pprof.Command,
 	randomops.Command,
 	shares.Command,
 	snapshot.Command,
 	soak.Command,
+	top.Command,
 	upgrade.Command,
 	v2.Command,
 	watch.Command,

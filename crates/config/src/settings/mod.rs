@@ -13,6 +13,7 @@ pub use start::parse_cluster;
 
 use rusd_base::release::Release;
 use rusd_base::url::Url;
+use rusd_obs::audit::AuditConfig;
 use rusd_obs::log::{LogConfig, Note};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -64,6 +65,8 @@ pub struct Config {
     pub memory_limit: u64,
     /// Whether the member defragments by itself.
     pub auto_defrag: bool,
+    /// `None` without `--audit-log`.
+    pub audit_log: Option<AuditConfig>,
     pub max_txn_ops: usize,
     pub max_request_bytes: usize,
     pub max_concurrent_streams: u32,
@@ -72,6 +75,7 @@ pub struct Config {
     /// Log files to keep; 0: all.
     pub max_wals: usize,
     pub enable_grpc_gateway: bool,
+    pub enable_pprof: bool,
     /// Interval of the server's pings; zero: the default of both.
     pub grpc_keepalive_interval: Duration,
     /// How long a ping may stay unanswered; zero: the default of both.
