@@ -2,6 +2,7 @@
 
 use rusd_base::failpoint;
 use rustix::fs::{FallocateFlags, Mode, OFlags};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 
 /// Bytes that the engine leaves free, for the merges that follow a new table.
@@ -34,9 +35,11 @@ pub fn has_room(dir: &Path, bytes: u64, margins: u64) -> bool {
 
 /// Tries it out, with a file that has no name.
 fn gets(dir: &Path, bytes: u64) -> bool {
+    // The CPU profiler's signal may interrupt it.
+    let allocate = |file: &OwnedFd| rustix::fs::fallocate(file, FallocateFlags::empty(), 0, bytes);
     // Who may not have the rest would take all that others have, for a moment.
     rustix::process::geteuid().is_root()
         && rustix::fs::open(dir, OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())
-            .and_then(|file| rustix::fs::fallocate(file, FallocateFlags::empty(), 0, bytes))
+            .and_then(|file| rustix::io::retry_on_intr(|| allocate(&file)))
             .is_ok()
 }

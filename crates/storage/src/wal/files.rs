@@ -7,6 +7,7 @@ use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use rustix::fs::FallocateFlags;
+use rustix::io::retry_on_intr;
 use std::ffi::OsStr;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt as _, OpenOptionsExt};
@@ -70,11 +71,9 @@ fn lock(file: &File, path: &Path) -> Result<(), WalError> {
 
 /// Makes the file `size` bytes long with zeros behind its end.
 pub(super) fn preallocate(file: &File, path: &Path, size: u64) -> Result<(), WalError> {
-    match rustix::fs::fallocate(file, FallocateFlags::empty(), 0, size) {
+    match retry_on_intr(|| rustix::fs::fallocate(file, FallocateFlags::empty(), 0, size)) {
         Ok(()) => Ok(()),
-        Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::INTR) => {
-            file.set_len(size).map_err(io(path))
-        }
+        Err(rustix::io::Errno::OPNOTSUPP) => file.set_len(size).map_err(io(path)),
         Err(errno) => Err(io(path)(errno.into())),
     }
 }
