@@ -4,7 +4,6 @@
 //! by prefix, and `report` prints the result.
 
 mod args;
-mod download;
 mod report;
 mod scan;
 mod source;

@@ -96,7 +96,8 @@ impl Upkeep {
         let after = on.backlog.borrow().end().clone();
         // Another recorder's member may be ahead of this one.
         on.member.revision().await?;
-        let (file, taken_ms) = fetch(&on.member, &recorder.archive.habits().scratch).await?;
+        let scratch = &recorder.archive.habits().scratch;
+        let (file, taken_ms) = fetch(&on.member, scratch, |_, _| {}).await?;
         let (id, time_ms) = (SystemClock.unix().as_nanos() as u64, taken_ms.max(after.time_ms));
         let parts = Parts::new(file, Base { id, time_ms, after, ..Base::default() })?;
         self.unfinished = Some((stretch, id));

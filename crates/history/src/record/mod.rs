@@ -66,9 +66,19 @@ pub fn download_snapshot(
     endpoint: &str,
     scratch: &Path,
 ) -> Result<(File, StatusResponse)> {
+    download_snapshot_with_progress(access, endpoint, scratch, |_, _| {})
+}
+
+/// As [`download_snapshot`]. `progress` gets the bytes so far and in all.
+pub fn download_snapshot_with_progress(
+    access: &Access,
+    endpoint: &str,
+    scratch: &Path,
+    progress: impl FnMut(u64, u64),
+) -> Result<(File, StatusResponse)> {
     block_on(async {
         let (member, status) = Member::connect(access, endpoint).await?;
-        Ok((snapshot_parts::fetch(&member, scratch).await?.0, status))
+        Ok((snapshot_parts::fetch(&member, scratch, progress).await?.0, status))
     })
 }
 

@@ -23,13 +23,18 @@ const CHUNK_BYTES: usize = 1 << 20;
 const FIRST_REVISION: i64 = 1;
 
 /// The member's database, checked against its digest, and a time at which it had been taken.
-pub async fn fetch(member: &Member<'_>, scratch: &Path) -> Result<(File, i64)> {
+/// `progress` gets the bytes so far and in all.
+pub async fn fetch(
+    member: &Member<'_>,
+    scratch: &Path,
+    mut progress: impl FnMut(u64, u64),
+) -> Result<(File, i64)> {
     let failed = Error::at(scratch.display());
     let mut file = scratch_file(scratch).map_err(&failed)?;
     let mut stream = member.snapshot().await?;
     let (mut digest, mut chunk, mut time_ms) = (Context::new(&SHA256), Vec::new(), None);
     // Held back, since the last message is the digest.
-    let mut last = Bytes::new();
+    let (mut last, mut received) = (Bytes::new(), 0u64);
     loop {
         let message = within(SNAPSHOT_SILENCE_MAX, stream.message()).await?;
         let time_ms = *time_ms.get_or_insert_with(now_ms);
@@ -45,6 +50,8 @@ pub async fn fetch(member: &Member<'_>, scratch: &Path) -> Result<(File, i64)> {
             let is_whole = digest.finish().as_ref() == last;
             return if is_whole { Ok((file, time_ms)) } else { Err(unfit("its digest differs")) };
         };
+        received += message.blob.len() as u64;
+        progress(received, received.saturating_add(message.remaining_bytes));
         chunk.extend_from_slice(&std::mem::replace(&mut last, message.blob));
     }
 }

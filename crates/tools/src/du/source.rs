@@ -1,8 +1,8 @@
 //! Gets the database file of a snapshot, a data directory or a running cluster.
 
-use super::download;
 use super::scan::FileSize;
 use rusd_client::ConnectOptions;
+use rusd_history::record::download_snapshot_with_progress;
 use rusd_storage::{import, wal};
 use rustix::fs::{FlockOperation, flock};
 use std::fs::File;
@@ -71,7 +71,7 @@ fn download(
     let scratch = scratch.map_or_else(|| PathBuf::from(SCRATCH_DIR), PathBuf::from);
     let mut errors = Vec::new();
     for endpoint in &options.endpoints {
-        match download::snapshot(options, endpoint, &scratch, &mut progress) {
+        match download_snapshot_with_progress(options, endpoint, &scratch, &mut progress) {
             Ok((file, status)) => {
                 let (total, in_use) = (status.db_size as u64, status.db_size_in_use as u64);
                 let size = Some(FileSize { total, free: total.saturating_sub(in_use) });
