@@ -259,6 +259,7 @@ func render(r results) map[string]string {
 			page.WriteString(r.confinement())
 		}
 	}
+	page.WriteString(r.overhead())
 	all, count := r.tally()
 	fmt.Fprintf(&page, "\n## Where rusd is no better\n\nrusd is worse, or less than %.0f%% better, in %d of the %d figures in the data file.",
 		margin*100, count, all)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 
 	"rusd/e2e/workload/k8s"
 )
@@ -29,7 +30,7 @@ type row struct {
 	kubernetes *k8s.Config // the workload of a Kubernetes case, whose cluster has mutual TLS
 
 	asked bool // takes long: only when --run is there and matches
-	alone bool // too much for etcd
+	alone bool // only for rusd: too much for etcd, or about its own features
 	goals []goal
 }
 
@@ -51,7 +52,7 @@ func rowsOf(o options) []row {
 	noLarger := goal{"", onDisk, 1, ofEtcd}
 	// A hundred keys are loaded with each entry. So the log is let go of as if they had come one by one.
 	shortLog := []string{"--snapshot-count", "1000"}
-	return append(kubernetesRows(o.nodes, o.seconds), []row{
+	return slices.Concat(kubernetesRows(o.nodes, o.seconds), overheadRows(o.nodes, o.seconds), []row{
 		{name: "put, 1 client", clients: 1, total: 500, turns: 30, args: putArgs("put"),
 			goals: []goal{{"", requestsPerSecond, 1.6, ofEtcd}, {"", cpuPerThousand, 0.3, ofEtcd}}},
 		{name: "put, 1 client, values of 3,000 bytes", clients: 1, total: 500, turns: 10, args: append(putArgs("put"), "--val-size=3000")},
@@ -143,5 +144,5 @@ func rowsOf(o options) []row {
 		{name: "large store: start on the directory of an etcd, values of 256 bytes", total: 1_000_000, own: takeover, asked: true},
 		{name: "as large as the disk allows, up to 100 GB, values of 3,900 bytes", total: 25_000_000, flags: []string{"--quota-backend-bytes", "200000000000"},
 			own: fillDisk, asked: true, alone: true},
-	}...)
+	})
 }

@@ -96,7 +96,7 @@ where
         }));
     }
     head.trace = edge.options.tracer.as_ref().map(|tracer| tracer.coming(&request));
-    head.activity = Some(edge.options.activity.clone());
+    head.activity = Some(&edge.options.activity).filter(|it| it.records_calls()).cloned();
     let observer = edge.options.observer.clone();
     watch_over(head, observer, edge.message_bytes_max(), interrupts, request, serve).await
 }

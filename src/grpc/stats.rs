@@ -42,6 +42,11 @@ impl stats_server::Stats for Service {
         request: Request<StatsRequest>,
     ) -> Result<Response<StatsResponse>, Status> {
         self.edge.require_admin(&who::calls(&request)).await?;
+        if !self.edge.options.activity.has_statistics() {
+            return Err(Status::failed_precondition(
+                "the member runs with --call-statistics=false",
+            ));
+        }
         let request = request.into_inner();
         let permit = self.reports.clone().acquire_owned().await;
 

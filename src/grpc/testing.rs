@@ -204,6 +204,7 @@ pub fn options(notes: Arc<Notes>) -> GrpcOptions {
         observer: notes,
         activity: Arc::new(Activity::new(ActivityConfig {
             member_name: String::new(),
+            has_statistics: true,
             slow_threshold: Duration::MAX,
             audit_log: None,
         })),

@@ -97,6 +97,7 @@ pub fn activity(config: &Config) -> Result<Arc<Activity>, String> {
     }
     Ok(Arc::new(Activity::new(ActivityConfig {
         member_name: config.name.clone(),
+        has_statistics: config.call_statistics,
         slow_threshold: config.experimental_warning_apply_duration,
         audit_log,
     })))

@@ -453,6 +453,7 @@ pub const FLAGS: &[Flag] = &[
     f(BEYOND, "audit-log-reads", Bool, "false", W, "Include reads and new watchers in the audit log."),
     f(BEYOND, "audit-log-rotation-config-json", Text, "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}", W, "Rotation of the audit log, as in --log-rotation-config-json."),
     f(BEYOND, "auto-defrag", Bool, "true", W, "Defragment in the background when more than half of the database file stays free, or when free space brings it near the quota."),
+    f(BEYOND, "call-statistics", Bool, "true", W, "Count calls for rusd top. Benchmarks turn this off to measure its cost."),
     f(BEYOND, "client-cert-allowed-cn", Texts, "", W, "Common names of which a client certificate must have one; etcd has only the key for it."),
     f(BEYOND, "feature-gates", Gates, "", W, "What etcd switches so since 3.6 instead of by experimental flags, as Name=true,Name=false."),
     f(BEYOND, "memory-limit", Memory, "0", W, "Memory for caches, requests and responses together; the keys come on top. Bytes, a size (512Mi, 1.5GB), or a percentage of what the control group or the machine has (0: 50%)."),

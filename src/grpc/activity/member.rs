@@ -18,6 +18,8 @@ const LEASE_EXPIRE: &str = "LeaseExpire";
 /// What an [`Activity`] is built from.
 pub struct ActivityConfig {
     pub member_name: String,
+    /// Whether the statistics service is offered.
+    pub has_statistics: bool,
     /// Calls that take at least this long are listed as slow.
     pub slow_threshold: Duration,
     pub audit_log: Option<Arc<AuditLog>>,
@@ -56,6 +58,15 @@ impl Activity {
             deletions: Mutex::default(),
             lease_holders: Mutex::default(),
         }
+    }
+
+    pub fn has_statistics(&self) -> bool {
+        self.config.has_statistics
+    }
+
+    /// Whether calls need a record, for the statistics or the audit log.
+    pub fn records_calls(&self) -> bool {
+        self.config.has_statistics || self.config.audit_log.is_some()
     }
 
     pub fn audit_log(&self) -> Option<&Arc<AuditLog>> {

@@ -330,6 +330,7 @@ impl Config {
             quota_backend_bytes: v.i64("quota-backend-bytes"),
             memory_limit: v.u64("memory-limit"),
             auto_defrag: v.bool("auto-defrag"),
+            call_statistics: v.bool("call-statistics"),
             audit_log: audit_config(v)?,
             max_txn_ops: count("max-txn-ops"),
             max_request_bytes: count("max-request-bytes"),

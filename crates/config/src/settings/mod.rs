@@ -65,6 +65,8 @@ pub struct Config {
     pub memory_limit: u64,
     /// Whether the member defragments by itself.
     pub auto_defrag: bool,
+    /// Whether calls are counted for the statistics service.
+    pub call_statistics: bool,
     /// `None` without `--audit-log`.
     pub audit_log: Option<AuditConfig>,
     pub max_txn_ops: usize,
