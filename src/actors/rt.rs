@@ -22,12 +22,23 @@ pub fn thread() -> ArbiterHandle {
     }
 }
 
-/// Starts a thread for actors that also waits for sockets, and returns its runtime as well.
-pub fn thread_with_sockets() -> (ArbiterHandle, Handle) {
+/// As [`thread`], with a name for `top -H` and CPU profiles.
+pub fn named_thread(name: &'static str) -> ArbiterHandle {
+    named(thread(), name)
+}
+
+fn named(arbiter: ArbiterHandle, name: &'static str) -> ArbiterHandle {
+    // actix gives all its threads one name. Without /proc they keep it.
+    arbiter.spawn_fn(move || drop(std::fs::write("/proc/thread-self/comm", name)));
+    arbiter
+}
+
+/// As [`named_thread`], but it also waits for sockets. Returns its runtime as well.
+pub fn thread_with_sockets(name: &'static str) -> (ArbiterHandle, Handle) {
     let start = || -> std::io::Result<_> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
-        Ok((Arbiter::try_with_tokio_rt(|| Ok(runtime))?.handle(), handle))
+        Ok((named(Arbiter::try_with_tokio_rt(|| Ok(runtime))?.handle(), name), handle))
     };
     start().unwrap_or_else(|error| fatal(&format!("failed to start a thread for actors: {error}")))
 }

@@ -139,11 +139,11 @@ pub async fn start(
     };
     let driver = Driver::new(settings, log, wal.reader(), &glue::raft_logger());
     let driver = driver.map_err(|error| error.to_string())?;
-    let (raft_thread, raft_runtime) = rt::thread_with_sockets();
+    let (raft_thread, raft_runtime) = rt::thread_with_sockets("raft");
     let (transport, sink) = base.connect(raft_runtime, dir.snap(), &booted.remotes);
 
     // The two that mostly sleep share a thread.
-    let derived = rt::thread();
+    let derived = rt::named_thread("lease-keeper");
     let (leases, renewals) = (state.machine.lease_reader(), Arc::<Renewals>::default());
     let lease_keeper = base.lease_keeper(&derived, &leases, &renewals, activity.clone());
     let auth = base.auth(&state.machine, provider.clone())?;
@@ -180,7 +180,7 @@ pub async fn start(
         unverified: UnverifiedMarker::of(&dir.member()),
     };
     let (pace, store_shared) = (base.pace(), base.shared.clone());
-    let store = StoreActor::start_in_arbiter(&rt::thread(), move |_| {
+    let store = StoreActor::start_in_arbiter(&rt::named_thread("store"), move |_| {
         StoreActor::new(state, store_shared, provider, pace, snapshots)
     });
     let store = store.recipient();
@@ -396,7 +396,7 @@ impl Base<'_> {
         let passwords = Passwords::start(threads::count())
             .map_err(|error| format!("failed to start the threads that hash passwords: {error}"))?;
         let parts = (provider.clone(), self.clock.clone());
-        let actor = rt::supervise(&rt::thread(), self.clock.clone(), move || {
+        let actor = rt::supervise(&rt::named_thread("auth"), self.clock.clone(), move || {
             AuthActor::new(parts.0.clone(), passwords.clone(), parts.1.clone())
         });
         Ok(AuthHandle {
@@ -453,7 +453,7 @@ impl Base<'_> {
         let (shared, clock) = (self.shared.clone(), self.clock.clone());
         let deps = DiskKeeperDeps { dir, spare, shared, transport: transport.clone(), clock };
         let make = move || DiskKeeper::new(deps.clone());
-        rt::supervise(&rt::thread(), self.clock.clone(), make).recipient()
+        rt::supervise(&rt::named_thread("disk-keeper"), self.clock.clone(), make).recipient()
     }
 
     fn pace(&self) -> store::Pace {
@@ -479,7 +479,7 @@ impl Base<'_> {
         });
         let (reader, store) = (self.reader.clone(), store.clone());
         let of_hub = pool.clone();
-        let hub = rt::supervise(&rt::thread(), self.clock.clone(), move || {
+        let hub = rt::supervise(&rt::named_thread("watch-hub"), self.clock.clone(), move || {
             let (pool, pacer) = (of_hub.clone(), pacer.clone());
             WatchHub::new(reader.clone(), store.clone(), pool, pacer)
         });
