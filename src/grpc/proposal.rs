@@ -67,7 +67,8 @@ impl PendingWrite {
     ) -> Option<PendingWrite> {
         let call = current_call::get()?;
         let (record, leases) = (call.record()?, node.core().map(|core| &core.leases));
-        let Some(plan) = WritePlan::of(entry, reader, leases, record.is_audited()) else {
+        let is_busy = node.core().is_some_and(|core| core.shared.inbox.is_busy());
+        let Some(plan) = WritePlan::of(entry, reader, leases, record.is_audited(), is_busy) else {
             record.set_admin_target(|| admin_target(entry));
             return None;
         };

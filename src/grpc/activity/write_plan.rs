@@ -16,14 +16,15 @@ use rusd_pb::etcdserverpb as rpc;
 use rusd_state::apply::Reply;
 use rusd_state::lease::LeaseReader;
 use rusd_stats::WriteCounts;
+use std::cell::Cell;
 
 /// The operations of one proposal.
 pub enum WritePlan {
-    /// `creates` is as of the time of the proposal; a concurrent write may come first.
+    /// `created` is as of the time of the proposal; a concurrent write may come first.
     Put {
         key: Option<AuditKey>,
         bytes: u64,
-        creates: bool,
+        created: u64,
         lease: i64,
     },
     Delete(AuditKey),
@@ -75,6 +76,15 @@ pub(super) fn txn_keys(txn: &rpc::TxnRequest, keys: &mut Vec<AuditKey>) {
 struct Planner<'a> {
     reader: &'a Reader,
     is_audited: bool,
+    is_busy: bool,
+}
+
+/// While the member is busy, one put in this many is looked up, and counts for all. A prime, so
+/// that it is not in step with a client's pattern.
+const PUTS_PER_LOOKUP: u64 = 17;
+
+thread_local! {
+    static PUTS_WHILE_BUSY: Cell<u64> = const { Cell::new(0) };
 }
 
 impl Planner<'_> {
@@ -96,9 +106,20 @@ impl Planner<'_> {
         WritePlan::Put {
             key: self.is_audited.then(|| audit_key("put", &put.key, b"")),
             bytes: (put.key.len() + put.value.len()) as u64,
-            creates: is_absent.unwrap_or_else(|| !self.reader.contains(&put.key)),
+            created: is_absent.map_or_else(|| self.created_by(&put.key), u64::from),
             lease: put.lease,
         }
+    }
+
+    /// The new keys that a put of `key` counts for. The lookup is sampled under load, since it is
+    /// the most expensive part of a put's statistics.
+    fn created_by(&self, key: &[u8]) -> u64 {
+        let mut weight = 1;
+        if self.is_busy {
+            PUTS_WHILE_BUSY.set((PUTS_WHILE_BUSY.get() + 1) % PUTS_PER_LOOKUP);
+            weight = if PUTS_WHILE_BUSY.get() == 0 { PUTS_PER_LOOKUP } else { 0 };
+        }
+        if weight > 0 && !self.reader.contains(key) { weight } else { 0 }
     }
 
     fn txn(&self, txn: &rpc::TxnRequest) -> WritePlan {
@@ -120,14 +141,16 @@ impl Planner<'_> {
 }
 
 impl WritePlan {
-    /// The plan of `entry`, if it is about keys or leases.
+    /// The plan of `entry`, if it is about keys or leases. If the member `is_busy`, the number of
+    /// new keys is an estimate.
     pub fn of(
         entry: &rpc::InternalRaftRequest,
         reader: &Reader,
         leases: Option<&LeaseReader>,
         is_audited: bool,
+        is_busy: bool,
     ) -> Option<WritePlan> {
-        let planner = Planner { reader, is_audited };
+        let planner = Planner { reader, is_audited, is_busy };
         let revoke = |revoke: &rpc::LeaseRevokeRequest| {
             let keys = leases.map(|leases| LeaseKeys::of(leases, LeaseId(revoke.id)));
             WritePlan::Revoke(revoke.id, keys.unwrap_or_default())
@@ -177,16 +200,11 @@ impl WriteOutcome {
     fn add(&mut self, plan: WritePlan, applied: Applied<'_>) {
         let is_applied = !matches!(applied, Applied::No);
         match (plan, applied) {
-            (WritePlan::Put { key, bytes, creates, lease }, _) => {
+            (WritePlan::Put { key, bytes, created, lease }, _) => {
                 self.keys.extend(key);
                 self.lease = if self.lease == 0 { lease } else { self.lease };
                 if is_applied {
-                    self.counts.add(&WriteCounts {
-                        bytes,
-                        puts: 1,
-                        created: creates.into(),
-                        deleted: 0,
-                    });
+                    self.counts.add(&WriteCounts { bytes, puts: 1, created, deleted: 0 });
                 }
             }
             (WritePlan::Delete(range), Applied::Deleted(count @ 1..)) => {

@@ -203,3 +203,25 @@ async fn slow_request_line_names_its_client() {
     let line = log.lines().find(|line| line.contains("KV/Put")).unwrap();
     assert!(line.contains("request stats") && line.contains(r#""remote":"127.0.0.1:"#), "{line}");
 }
+
+#[tokio::test]
+async fn stats_say_when_they_are_turned_off() {
+    let member = single("--call-statistics=false").await;
+    member.put("a", "1").await.unwrap();
+    let error = stats_as(&member, "").await.unwrap_err();
+    assert_eq!(error.code(), Code::FailedPrecondition);
+    assert!(error.message().contains("--call-statistics=false"), "{error}");
+}
+
+#[tokio::test]
+async fn stats_estimate_new_keys_under_load() {
+    let member = single("").await;
+    for _ in 0..2 {
+        let put = async |n| member.put(format!("/a/b/{n}"), "").await.unwrap();
+        futures_util::future::join_all((0..1000).map(put)).await;
+    }
+    let stats = stats(&member).await;
+    let usage = usage(&stats, "/a/b/");
+    assert_eq!(usage.keys_written, 2000);
+    assert!((950..=1050).contains(&usage.keys_created), "{usage:?}");
+}
