@@ -26,7 +26,7 @@ const (
 type options struct {
 	root, binary, against, beside, out, only string
 	rounds, keys, kills, nodes, seconds      int
-	quick, list, goals, full, render         bool
+	quick, list, goals, full, render, built  bool
 }
 
 func main() {
@@ -51,10 +51,11 @@ func main() {
 func parse() (o options) {
 	flag.StringVar(&o.root, "root", "", "repository root (set by the script)")
 	flag.StringVar(&o.binary, "binary", "", "server to measure (default: what scripts/release.sh builds; with --quick a plain build)")
+	flag.BoolVar(&o.built, "built", false, "skip the build: make release has run at this commit")
 	flag.StringVar(&o.against, "against", usualEtcd, "etcd to measure beside it; 3.7 is built when first asked for, and some rows have goals beside it; "+noCheckpoints+": rusd that writes none")
 	flag.StringVar(&o.beside, "beside", "", "another server to measure beside it instead of an etcd, such as an older rusd")
 	flag.StringVar(&o.out, "out", "", "file for the table of all figures (default: e2e/out/benchmarks.md)")
-	flag.BoolVar(&o.full, "full", false, "the short rows and those that have goals, against etcd "+goalsEtcd+": all that docs/benchmarks.md can show; as root")
+	flag.BoolVar(&o.full, "full", false, "the rows that docs/benchmarks.md shows, against etcd "+goalsEtcd+"; as root")
 	flag.BoolVar(&o.render, "render", false, "rewrite docs/benchmarks.md and its charts from docs/"+resultsFile+", without measuring")
 	flag.StringVar(&o.only, "run", "", "only rows whose name matches this regular expression; some that take long are measured only so")
 	flag.BoolVar(&o.goals, "goals", false, "the rows that have goals, beside etcd "+goalsEtcd+"; as root, half an hour a round")
@@ -90,7 +91,10 @@ func bench(o options) {
 	}
 	only := step.Get(regexp.Compile(o.only))
 	rows := slices.DeleteFunc(rowsOf(o), func(r row) bool {
-		wanted := !r.asked || o.only != "" || o.list || o.full && r.goals != nil
+		wanted := !r.asked || o.only != "" || o.list
+		if o.full {
+			wanted = isOnPage(r.name)
+		}
 		return !only.MatchString(r.name) || !wanted || r.total+r.preload == 0 || o.goals && r.goals == nil
 	})
 	if o.list {

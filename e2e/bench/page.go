@@ -110,12 +110,10 @@ var sections = []section{
 		{"Restart after SIGKILL", largeStart, "", p50},
 		{"Memory after that restart", largeStart, "", peakMemory},
 		{"Data directory", largeStart, "", onDisk},
-		{"Restart, 1 million keys of 100 bytes", "SIGKILL to first read, 1000000 keys", "", p50},
 		{"Restart, 3 million keys, killed after writes", restartsRow, "", p50},
 		{"Restart, 3 million keys, killed after ten quiet seconds", restartsRow, afterQuiet, p50},
 		{"Restart, 3 million keys, killed after a compaction", restartsRow, afterCompaction, p50},
 		{"Restart, 3 million keys, after a clean stop", restartsRow, afterCleanStop, p50},
-		{"Restart, 10 million keys of 100 bytes", largeStart + ", 10,000,000 keys of 100 bytes", "", p50},
 		{"Saving a snapshot", "large store: snapshot", "", p50},
 		{"Streaming a snapshot without saving it", "large store: snapshot", "keeps nothing", p50},
 		{"A new member catches up", joinRow, "", p50},
@@ -140,6 +138,14 @@ var headlines = []selection{
 	{"Memory after restart, 1 GB store", largeStart, "", peakMemory},
 	{"Restart after SIGKILL, 1 GB store", largeStart, "", p50},
 	{"Defragmentation, 1 GB store", defrag, "", p50},
+}
+
+// isOnPage reports whether the page shows a figure of the named row.
+func isOnPage(row string) bool {
+	shows := func(s section) bool {
+		return slices.ContainsFunc(s.figures, func(f selection) bool { return f.row == row })
+	}
+	return slices.ContainsFunc(sections, shows) || slices.Contains([]string{confinedRow, kubernetesOverhead, putOverhead}, row)
 }
 
 // baselines are parts of the names of lines that measure the machine or the client, and no server.

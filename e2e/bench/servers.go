@@ -42,7 +42,7 @@ func servers(o options) (rusd, reference server) {
 	rusd = server{name: rusdName, path: filepath.Join(target, built)}
 	if o.binary != "" {
 		rusd.path = step.Get(filepath.Abs(o.binary))
-	} else {
+	} else if !o.built {
 		run(o.root, build...)
 	}
 	switch {
