@@ -14,7 +14,6 @@ use rusd::pb::v3electionpb::election_client::ElectionClient;
 use rusd::pb::v3lockpb::lock_client::LockClient;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::OpenOptions;
-use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -22,6 +21,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpSocket;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
@@ -40,7 +40,10 @@ pub fn free_port() -> u16 {
     let first = PORT_FIRST + (std::process::id() % PORT_BLOCKS) as u16 * PORTS_PER_BLOCK;
     for _ in 0..PORTS_PER_BLOCK {
         let port = first + NEXT.fetch_add(1, Ordering::Relaxed) % PORTS_PER_BLOCK;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+        // It must not listen: a child that another test is starting holds a copy until its exec.
+        let probe = TcpSocket::new_v4().unwrap();
+        probe.set_reuseaddr(true).unwrap();
+        if probe.bind(([127, 0, 0, 1], port).into()).is_ok() {
             return port;
         }
     }

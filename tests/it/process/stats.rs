@@ -206,7 +206,7 @@ async fn slow_request_line_names_its_client() {
 
 #[tokio::test]
 async fn stats_say_when_they_are_turned_off() {
-    let member = single("--call-statistics=false").await;
+    let member = single_with(&["--call-statistics=false"], "").await;
     member.put("a", "1").await.unwrap();
     let error = stats_as(&member, "").await.unwrap_err();
     assert_eq!(error.code(), Code::FailedPrecondition);
