@@ -4,8 +4,7 @@
 //! server run far ahead of it, so a stream with many watchers would be sent one response for each
 //! watcher and revision, and fall further behind than with fewer, larger responses.
 
-use std::time::Duration;
-use tokio::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Time that a response counts for: a stream gets 2,500 a second without waiting.
 const RESPONSE_TIME: Duration = Duration::from_micros(400);

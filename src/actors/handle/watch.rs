@@ -3,13 +3,15 @@
 use super::response_pacer::ResponsePacer;
 use actix::Message;
 use rusd_base::backpressure::{StreamBuffer, WatchPool};
+use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::limits::{WATCH_JOIN_BYTES_MAX, WATCH_STREAM_RESPONSES_MAX};
 use rusd_mvcc::watch::{Delivery, Spec, StreamId, WatchRefusal};
 use rusd_obs::metrics::metrics;
 use rusd_stats::Client;
 use std::sync::Arc;
+use std::time::Instant;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::sleep_until;
 
 /// The watch id of a progress notice that is for all watchers of a stream.
 pub const EVERY_WATCHER: i64 = -1;
@@ -184,7 +186,7 @@ impl Watching {
     /// that have piled up come as one: the slower a client, the fewer its messages.
     pub async fn next(&mut self) -> Option<Notice> {
         if let Some(until) = self.paused_until {
-            sleep_until(until).await;
+            sleep_until(until.into()).await;
         }
         self.paused_until = None;
         let notice = match self.held.take() {
@@ -211,7 +213,7 @@ impl Watching {
         let events = events_in(&delivery);
         // A wait helps only if the same watchers get one event after another, and have room.
         if events >= 2 * delivery.items.len() && bytes < WATCH_JOIN_BYTES_MAX {
-            self.paused_until = self.pacer.record(delivery.items.len(), Instant::now());
+            self.paused_until = self.pacer.record(delivery.items.len(), SystemClock.now());
         }
         metrics().pending_events.sub(events as i64);
         metrics().events.inc_by(events as u64);
