@@ -25,6 +25,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a full member repeats its notice, and how long its peers believe one.
 const NOTICE_INTERVAL: Duration = Duration::from_millis(500);
 const NOTICE_LIFETIME: Duration = Duration::from_secs(3);
+/// After a start, a full member counts on peers that are not connected yet for this long. They
+/// connect one by one, and with the first alone the quorum would seem to need this member.
+const PEER_CONNECT_TIME: Duration = Duration::from_secs(2);
 /// How long a snapshot that did not fit keeps the disk counted as full. After that the leader may
 /// try again, since its store may have shrunk.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(60);
@@ -45,6 +48,7 @@ pub struct DiskKeeper {
     deps: DiskKeeperDeps,
     notifier: DiskNotifier,
     own: DiskState,
+    started_at: Instant,
     /// When peers were last notified.
     notified_at: Option<Instant>,
     /// When each full peer last said so. Only members can, and old entries are dropped.
@@ -58,6 +62,7 @@ impl DiskKeeper {
         DiskKeeper {
             notifier: DiskNotifier::new(deps.transport.clone()),
             own: if deps.shared.is_disk_full() { DiskState::Full } else { DiskState::HasSpace },
+            started_at: deps.clock.now(),
             notified_at: None,
             full_peers: BTreeMap::new(),
             rejected_snapshot: None,
@@ -103,9 +108,12 @@ impl DiskKeeper {
     fn publish(&mut self, now: Instant) {
         let DiskKeeperDeps { shared, transport, .. } = &self.deps;
         self.full_peers.retain(|_, at| now - *at < NOTICE_LIFETIME);
+        let awaits_peers =
+            self.own != DiskState::HasSpace && now < self.started_at + PEER_CONNECT_TIME;
         let status = DiskStatus::of(&shared.members(), shared.member_id, |id| {
             match (transport.active_since(id), self.full_peers.get(&id)) {
                 _ if id == shared.member_id => self.own,
+                (None, _) if awaits_peers => DiskState::HasSpace,
                 (None, _) => DiskState::Unknown,
                 // A notice from before the connection may be of the peer's previous process.
                 (Some(since), Some(at)) if *at >= since => DiskState::Full,

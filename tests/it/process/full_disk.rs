@@ -7,6 +7,7 @@ use super::watch::watch;
 use rusd::pb::etcdserverpb as rpc;
 use rusd::pb::etcdserverpb::alarm_request::AlarmAction;
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 use tonic::Code;
 
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
@@ -52,6 +53,7 @@ async fn refuses_puts(member: &Member) {
 }
 
 async fn assert_alive_but_not_ready(member: &Member) {
+    member.measures("rusd_disk_full", "1").await;
     member.until("live", async || passes(member, "/livez").await).await;
     assert!(passes(member, "/health?exclude=NOSPACE&serializable=true").await);
     assert!(!passes(member, "/readyz").await && !passes(member, "/health").await);
@@ -85,6 +87,19 @@ async fn full_leader_stands_by_while_the_others_write_and_catches_up() {
     free(&all[full]);
     all[full].ready().await;
     assert_eq!(all[full].hash_kv(revision).await.hash, all[a].hash_kv(revision).await.hash);
+}
+
+#[tokio::test]
+async fn restarted_full_member_waits_for_its_peers_before_it_spends_its_reserve() {
+    let mut all = cluster(3).await;
+    let [_, full, down] = roles(&all).await;
+    fill(&all[full]).await;
+    all[full].kill();
+    all[down].kill();
+    let started = Instant::now();
+    start(&mut all[full]);
+    all[full].until("needed", async || passes(&all[full], "/readyz").await).await;
+    assert!(started.elapsed() >= Duration::from_secs(2), "{:?}", started.elapsed());
 }
 
 #[tokio::test]
