@@ -12,6 +12,7 @@ pub mod govalue;
 pub mod ids;
 pub mod large_buffer;
 pub mod limits;
+pub mod log_limiter;
 pub mod memory_limit;
 pub mod pacer;
 pub mod pinned_path;

@@ -27,8 +27,8 @@ pub(super) struct State {
 type Job = Box<dyn FnOnce() + Send>;
 
 pub(super) enum Listener {
-    /// A queued request; told whether it was granted.
-    Request(oneshot::Sender<bool>),
+    /// A queued request; dropped if it is rejected.
+    Request(oneshot::Sender<()>),
     /// A queued read. The grant itself starts it: its caller may be stalled, and never be polled.
     Job(Job),
     /// A response being sent; told when it is reset.
@@ -71,7 +71,7 @@ impl Admission {
             id
         });
         let ticket = Ticket { admission: self.clone(), id, is_job: false };
-        granted.await.unwrap_or(false).then(|| Arc::new(ticket))
+        granted.await.ok().map(|()| Arc::new(ticket))
     }
 
     /// Queues `work`, which scans about `bytes`, for a worker. It is queued at once, and cancelled
@@ -119,9 +119,7 @@ impl Admission {
                 self.reporter.waited(pool, wait);
             }
             match (listener, event) {
-                (Listener::Request(sender), _) => {
-                    _ = sender.send(matches!(event, Event::Granted(..)))
-                }
+                (Listener::Request(sender), Event::Granted(..)) => _ = sender.send(()),
                 (Listener::Job(job), _) => match (own.take(), self.clone()) {
                     (Some(own), _) => *own = Some((id, job)),
                     (None, gate) => drop(self.workers.run(move || gate.work(Some((id, job))))),
@@ -130,7 +128,7 @@ impl Admission {
                     self.reporter.reset(&flow, reason, now);
                     let _ = sender.send(());
                 }
-                (Listener::Response(..), _) => unreachable!("a response was granted long ago"),
+                (Listener::Request(_) | Listener::Response(..), _) => {}
             }
         }
         result
@@ -158,13 +156,7 @@ impl Admission {
     /// Two timers, because measuring pins may wait for the disk.
     pub(super) fn start_timers(self: &Arc<Self>) {
         tokio::spawn(every_tick(Arc::downgrade(self), async |gate| gate.tick()));
-        let check_pins = async |gate: Arc<Admission>| {
-            if gate.state.lock().pins.is_empty() {
-                return metrics().admission_pinned.set(0.0);
-            }
-            let _ = threads::blocking(move || gate.check_pins()).await;
-        };
-        tokio::spawn(every_tick(Arc::downgrade(self), check_pins));
+        tokio::spawn(every_tick(Arc::downgrade(self), Self::check_pins));
     }
 
     fn tick(self: &Arc<Self>) {
@@ -177,9 +169,13 @@ impl Admission {
     }
 
     /// Resets the responses that pin more storage than the engine allows.
-    fn check_pins(self: &Arc<Self>) {
+    async fn check_pins(self: Arc<Self>) {
         let pins = self.state.lock().pins.clone();
-        let readings: Vec<_> = pins.iter().map(|(id, meter)| (*id, meter())).collect();
+        if pins.is_empty() {
+            return metrics().admission_pinned.set(0.0);
+        }
+        let measure = move || Vec::from_iter(pins.iter().map(|(id, meter)| (*id, meter())));
+        let readings = threads::blocking(measure).await.unwrap_or_default();
         for (id, _) in readings.iter().filter(|(_, usage)| usage.is_over_limit) {
             self.update(|state, _| state.policy.reset(*id, ResetReason::Pinned));
         }

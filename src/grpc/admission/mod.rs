@@ -55,9 +55,6 @@ const COPIES_PER_WRITE: u64 = 6;
 const SNAPSHOT_BYTES: u64 = 512 * 1024;
 /// Index entries that an estimate visits on the connection's thread: a page of Kubernetes.
 const INLINE_ESTIMATE_KEYS: u64 = 512;
-/// A prefix is the first two folders (`/registry/pods/`) in the first 128 bytes of a key.
-const PREFIX_FOLDERS: usize = 2;
-const PREFIX_BYTES_MAX: usize = 128;
 
 type Result<T> = std::result::Result<T, AdmissionError>;
 
@@ -80,6 +77,7 @@ pub enum AdmissionError {
 pub struct Flow {
     /// The user, or else the name in the certificate. All clients with neither count as one.
     client: Option<Arc<str>>,
+    /// The same as in `rusd top`.
     prefix: Bytes,
     /// For the log only.
     address: Option<Arc<str>>,
@@ -88,11 +86,9 @@ pub struct Flow {
 impl Flow {
     /// The flow of a request whose first key is `key`.
     pub fn new(user: Option<&Arc<str>>, peer: Option<&PeerInfo>, key: &[u8]) -> Flow {
-        let slashes = (1..key.len().min(PREFIX_BYTES_MAX)).filter(|&at| key[at] == b'/');
-        let length = slashes.take(PREFIX_FOLDERS).last().map_or(0, |at| at + 1);
         Flow {
             client: user.or_else(|| peer?.common_name.as_ref()).cloned(),
-            prefix: Bytes::copy_from_slice(&key[..length]),
+            prefix: Bytes::copy_from_slice(rusd_stats::prefix_of(key)),
             address: peer.map(|peer| peer.addr.clone()),
         }
     }

@@ -50,7 +50,7 @@ impl Pool {
 }
 
 /// A request for `size` units of a pool, which costs its flow `cost_bytes` in the fair queue.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Claim {
     pub pool: Pool,
     pub size: u64,
@@ -90,7 +90,7 @@ pub enum ResetReason {
 }
 
 /// The state of a pool, in its units.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Usage {
     pub capacity: u64,
     pub used: u64,
@@ -98,6 +98,7 @@ pub struct Usage {
     queued_size: u64,
 }
 
+#[derive(Debug, PartialEq)]
 struct PoolState {
     usage: Usage,
     /// Units from which on a client, or a flow, is granted no more.
@@ -106,7 +107,7 @@ struct PoolState {
     queue: FairQueue,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum Phase {
     Queued { since: Instant },
     Executing,
@@ -114,18 +115,19 @@ enum Phase {
     Reset,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 struct TicketState {
     flow: FlowKey,
     claim: Claim,
     phase: Phase,
 }
 
+#[derive(Debug, PartialEq)]
 pub struct Policy {
     /// In the order of [`Pool::ALL`].
     pools: [PoolState; 6],
     tickets: BTreeMap<TicketId, TicketState>,
-    last_id: TicketId,
+    pub(super) last_id: TicketId,
     events: Vec<(TicketId, Event)>,
 }
 
@@ -299,10 +301,8 @@ impl Policy {
                 &mut self.pools[pool as usize];
             let free = usage.capacity.saturating_sub(usage.used);
             let next = (free > 0).then(|| queue.next(*client_window, *flow_window)).flatten();
-            match next.filter(|id| self.tickets[id].claim.size <= free) {
-                Some(id) => self.grant(id, now),
-                None => return,
-            }
+            let Some(id) = next.filter(|id| self.tickets[id].claim.size <= free) else { return };
+            self.grant(id, now);
         }
     }
 
@@ -324,12 +324,6 @@ impl Policy {
 
     fn phase(&mut self, id: TicketId) -> Option<&mut Phase> {
         self.tickets.get_mut(&id).map(|ticket| &mut ticket.phase)
-    }
-
-    #[cfg(test)]
-    pub fn is_idle(&self) -> bool {
-        let is_idle = |pool: &PoolState| pool.usage.used == 0 && pool.queue.has_no_state();
-        self.tickets.is_empty() && self.pools.iter().all(is_idle)
     }
 }
 

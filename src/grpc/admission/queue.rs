@@ -15,14 +15,14 @@ pub type FlowKey = (u64, u64);
 type Queued = (TicketId, u64);
 
 /// One level. Its members exist only while they have requests queued or granted.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq)]
 struct Round<T> {
     members: BTreeMap<u64, Member<T>>,
     /// The members with queued requests. The turn belongs to the first.
     order: VecDeque<u64>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq)]
 struct Member<T> {
     /// Units of the pool that it has been granted.
     held: u64,
@@ -75,7 +75,7 @@ impl<T: Default> Round<T> {
 }
 
 /// The queue of one pool. Each request in it belongs to an open call, which bounds their number.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq)]
 pub struct FairQueue(Round<Round<VecDeque<Queued>>>);
 
 impl FairQueue {
@@ -116,10 +116,5 @@ impl FairQueue {
     pub fn flow_len(&self, (client, prefix): FlowKey) -> usize {
         let flow = self.0.members.get(&client).and_then(|client| client.inner.members.get(&prefix));
         flow.map_or(0, |flow| flow.queued)
-    }
-
-    #[cfg(test)]
-    pub fn has_no_state(&self) -> bool {
-        self.0.members.is_empty() && self.0.order.is_empty()
     }
 }

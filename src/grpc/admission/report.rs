@@ -2,10 +2,9 @@
 
 use super::policy::{Pool, ResetReason, Usage};
 use super::{AdmissionError, Flow};
-use parking_lot::Mutex;
 use rusd_base::backpressure::WatchPool;
+use rusd_base::log_limiter::LogLimiter;
 use rusd_obs::metrics::metrics;
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// Least time between two log lines with the same reason.
@@ -14,15 +13,14 @@ const LOG_INTERVAL: Duration = Duration::from_secs(1);
 const POOLS: [&str; 6] = ["small_read", "large_read", "write", "snapshot", "proposal", "worker"];
 const RESET_REASONS: [&str; 3] = ["deadline", "stalled", "pinned"];
 
-/// Keeps for each reason when it was last logged, and how many lines were suppressed since.
-pub struct Reporter(Mutex<BTreeMap<&'static str, (Instant, u64)>>);
+pub struct Reporter(LogLimiter);
 
 impl Reporter {
     /// Creates the counters at zero, so that `increase()` sees their first event.
     pub fn new() -> Reporter {
         drop(["busy", "too_much"].map(|why| metrics().memory_refusals.with_label_values(&[why])));
         drop(RESET_REASONS.map(|why| metrics().admission_resets.with_label_values(&[why])));
-        Reporter(Mutex::default())
+        Reporter(LogLimiter::new(LOG_INTERVAL))
     }
 
     pub fn waited(&self, pool: Pool, wait: Duration) {
@@ -61,14 +59,7 @@ impl Reporter {
     }
 
     fn log(&self, message: &str, reason: &'static str, flow: &Flow, now: Instant) {
-        let mut logged = self.0.lock();
-        if let Some((_, suppressed)) =
-            logged.get_mut(reason).filter(|(at, _)| now < *at + LOG_INTERVAL)
-        {
-            return *suppressed += 1;
-        }
-        let suppressed = logged.insert(reason, (now, 0)).map_or(0, |(_, suppressed)| suppressed);
-        drop(logged);
+        let Some(suppressed) = self.0.allow(reason, now) else { return };
         let (client, remote) = (flow.client.as_deref(), flow.address.as_deref());
         let prefix = &*String::from_utf8_lossy(&flow.prefix);
         tracing::warn!(reason, client, remote, prefix, suppressed, "{message}");

@@ -65,18 +65,13 @@ fn policy_keeps_its_budget_and_leaks_nothing() {
                         granted.insert(id, (queued.remove(&id).unwrap().0, 0, None));
                     }
                     Event::Rejected(pool, wait) => {
-                        assert!(
-                            Pool::MEMORY.contains(&pool) && wait >= MEMORY_WAIT_MAX,
-                            "{event:?}"
-                        );
+                        assert!(Pool::MEMORY.contains(&pool) && wait >= MEMORY_WAIT_MAX);
                         queued.remove(&id).unwrap();
                     }
                     Event::Reset(_) => {
                         let (claim, _, stalled) = granted[&id];
-                        let stall = now - stalled.expect("it was moving");
-                        assert!(
-                            stall.as_secs() >= if claim.pool == Pool::Snapshot { 31 } else { 3 }
-                        );
+                        let seconds_min = if claim.pool == Pool::Snapshot { 31 } else { 3 };
+                        assert!((now - stalled.expect("it was moving")).as_secs() >= seconds_min);
                         assert!(policy.usage(claim.pool).queued_requests > 0, "it hurt nobody");
                     }
                 }
@@ -93,7 +88,9 @@ fn policy_keeps_its_budget_and_leaks_nothing() {
             }
         }
         queued.keys().chain(granted.keys()).for_each(|id| policy.release(*id, now));
-        assert!(policy.is_idle());
+        policy.take_events().for_each(drop);
+        policy.last_id = 0;
+        assert_eq!(policy, Policy::new(96 * MIB, 2));
     });
 }
 
@@ -185,11 +182,4 @@ fn the_log_is_shared_for_a_while_after_a_second_flow_writes() {
     let write = |(flow, seconds)| writers.is_shared(flow, start + Duration::from_secs(seconds));
     let writes = [((2, 4), 0), ((2, 4), 1), ((2, 6), 2), ((2, 6), 11), ((2, 6), 12)];
     assert_eq!(writes.map(write), [false, false, true, true, false]);
-}
-
-#[test]
-fn prefix_is_the_first_two_folders() {
-    let keys = ["/registry/pods/default/a", "/registry/po", "a/b/c/", "/k", ""];
-    let prefixes = keys.map(|key| Flow::new(None, None, key.as_bytes()).prefix);
-    assert_eq!(prefixes, ["/registry/pods/", "/registry/", "a/b/", "", ""]);
 }

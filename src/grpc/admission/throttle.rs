@@ -20,7 +20,6 @@ const BURST: Duration = Duration::from_millis(100);
 const SHARED_FOR: Duration = Duration::from_secs(10);
 
 /// Detects whether several flows write. Every write asks, so it takes no lock.
-#[derive(Debug)]
 pub struct WriterTracker {
     start: Instant,
     /// A hash of the last flow that wrote; 0 before the first.

@@ -25,6 +25,7 @@ use probe::probe_loop;
 use reader::read_loop;
 use rusd_base::clock::{Clock, SystemClock};
 use rusd_base::ids::MemberId;
+use rusd_base::log_limiter::LogLimiter;
 use rusd_base::url::Url;
 use rusd_obs::metrics::metrics;
 use rusd_pb::raftpb::{Message, MessageType};
@@ -131,7 +132,7 @@ struct Contact {
     id: MemberId,
     picker: Picker,
     active: Mutex<Option<Instant>>,
-    warned: Mutex<Option<Instant>>,
+    warnings: LogLimiter,
     /// A snapshot is on its way.
     sending: AtomicBool,
     counters: Counters,
@@ -145,7 +146,7 @@ impl Contact {
             id,
             picker: Picker::new(urls),
             active: Mutex::default(),
-            warned: Mutex::default(),
+            warnings: LogLimiter::new(WARN_INTERVAL),
             sending: AtomicBool::new(false),
             counters,
         })
@@ -178,13 +179,7 @@ impl Contact {
 
     /// Whether it is time for another warning.
     fn may_warn(&self) -> bool {
-        let now = SystemClock.now();
-        let mut warned = self.warned.lock();
-        let due = warned.is_none_or(|last| now.duration_since(last) >= WARN_INTERVAL);
-        if due {
-            *warned = Some(now);
-        }
-        due
+        self.warnings.allow("peer", SystemClock.now()).is_some()
     }
 
     fn dropped(&self, kind: MessageType, queue: &str) {
