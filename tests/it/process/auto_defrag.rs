@@ -57,3 +57,26 @@ async fn auto_defrag_gives_up_on_a_full_disk() {
     std::fs::remove_file(&full).unwrap();
     member.until("puts work", async || member.put("key", "later").await.is_ok()).await;
 }
+
+#[tokio::test]
+async fn auto_defrag_gives_up_before_it_would_throttle_writes() {
+    // At a second for each 128 KiB, the run would take over two minutes.
+    let member =
+        single_with(&["--quota-backend-bytes=150000000"], "checkpoint-write=sleep(1000)").await;
+    for number in 0..18 {
+        member.put_bytes(format!("kept{number}"), 1_000_000).await.unwrap();
+    }
+    fill_and_free(&member).await;
+    member.logged("starting an automatic defragmentation").await;
+    // The put is in the branch that is not taken, so the log grows and the data does not.
+    let put = rpc::PutRequest { key: "k".into(), value: vec![0; 1 << 20].into(), ..<_>::default() };
+    let failure = vec![rpc::RequestOp { request: Some(rpc::request_op::Request::RequestPut(put)) }];
+    let txn = rpc::TxnRequest { failure, ..Default::default() };
+    for _ in 0..130 {
+        member.kv().txn(txn.clone()).await.unwrap();
+    }
+    member.measures("rusd_auto_defrag_total{result=\"given_up\"}", "1").await;
+    member.logged("writes would soon be throttled").await;
+    assert!(file_bytes(&member) > 110_000_000);
+    assert_eq!(member.metric("rusd_checkpoint_failures_total").await.as_deref(), Some("0"));
+}
