@@ -40,7 +40,7 @@ build() {
   built=$target/$1/$host/deployed/rusd
 }
 
-# serve N: a cluster of N members on free-looking ports; sets endpoints.
+# serve N [FLAG…]: a cluster of N members on free-looking ports; sets endpoints.
 serve() {
   local i port=$((20000 + RANDOM % 1000 * 10)) peers=()
   endpoints=()
@@ -52,7 +52,7 @@ serve() {
     "$built" --name "m$i" --data-dir "$work/$1.$i" --log-level error \
       --listen-client-urls "http://${endpoints[i]}" --advertise-client-urls "http://${endpoints[i]}" \
       --listen-peer-urls "${peers[i]#*=}" --initial-advertise-peer-urls "${peers[i]#*=}" \
-      --initial-cluster "$(IFS=,; echo "${peers[*]}")" &
+      --initial-cluster "$(IFS=,; echo "${peers[*]}")" "${@:2}" &
     pids+=($!)
   done
   for ((i = 0; i < 300; i++)); do
@@ -110,7 +110,8 @@ load --conns=40 --clients=40 put "${writes[@]}" --total=20000 --rate=2000
 end
 "$built" history save --from "$work/history" --at latest "$work/saved" &>/dev/null || log "nothing was saved to learn from"
 rm -r "$work"/1.0/member/fjall
-serve 1
+serve 1 --audit-log "$work/audit.log"
+load --conns=8 --clients=64 put "${writes[@]}" --total=50000
 end
 serve 3
 load --conns=300 --clients=1000 put "${writes[@]}" --total=50000
@@ -118,7 +119,7 @@ load --conns=40 --clients=40 put "${writes[@]}" --total=10000 --rate=2000
 end
 # Kubernetes' traffic: TLS, transactions, large values, previous values, lists and compactions.
 (cd "$root/e2e" && go build -o "$work/judge" ./judge)
-for pace in "--nodes=1000" "--members=1 --unpaced"; do
+for pace in "--nodes=1000" "--members=1 --unpaced" "--members=1 --flags=--audit-log=$work/audit.log"; do
   log "learning from: k8s-load $pace"
   # shellcheck disable=SC2086 # $pace is a list of flags
   timeout 600 "$work/judge" k8s-load --server "$built" --pods=10000 --seconds=20 $pace >/dev/null

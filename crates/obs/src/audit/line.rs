@@ -3,6 +3,7 @@
 
 use super::event::{AuditEvent, AuditKey, AuditResult};
 use jiff::Timestamp;
+use std::cell::RefCell;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -60,11 +61,24 @@ pub(super) fn of_gap(dropped: u64, time: Duration) -> String {
     format!("{},\"dropped\":{dropped}}}\n", begin(time))
 }
 
+thread_local! {
+    /// The second of this thread's last line, and the line's start up to that second.
+    static LAST_SECOND: RefCell<(u64, String)> = const { RefCell::new((u64::MAX, String::new())) };
+}
+
 fn begin(time: Duration) -> String {
     let mut line = String::with_capacity(USUAL_LINE_BYTES);
-    let time = Timestamp::from_microsecond(time.as_micros() as i64).unwrap_or_default();
-    let _ = write!(line, "{{\"time\":\"{time:.6}\"");
-    line
+    LAST_SECOND.with_borrow_mut(|(second, start)| {
+        if *second != time.as_secs() {
+            let whole = Timestamp::from_second(time.as_secs() as i64).unwrap_or_default();
+            *start = format!("{{\"time\":\"{}.", whole.strftime("%Y-%m-%dT%H:%M:%S"));
+            *second = time.as_secs();
+        }
+        line.push_str(start);
+    });
+    let digit = |unit| char::from(b'0' + (time.subsec_micros() / unit % 10) as u8);
+    line.extend([100_000, 10_000, 1_000, 100, 10, 1].map(digit));
+    line + "Z\""
 }
 
 /// Returns the number of keys that did not fit.
@@ -127,6 +141,15 @@ fn push_escaped(line: &mut String, c: char) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn audit_line_begins_with_its_own_time_in_microseconds() {
+        for micros in [1_798_313_459_000_001, 1_798_313_459_987_650, 1_798_313_460_000_000, 0] {
+            let time = Timestamp::from_microsecond(micros).unwrap();
+            let line = begin(Duration::from_micros(micros as u64));
+            assert_eq!(line, format!("{{\"time\":\"{time:.6}\""));
+        }
+    }
 
     #[test]
     fn audit_line_is_bounded_and_counts_what_it_leaves_out() {
