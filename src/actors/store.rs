@@ -7,6 +7,7 @@ mod healing;
 mod tree;
 mod verification;
 
+use self::agreement::LastComparison;
 use self::compaction::Compaction;
 use self::healing::Healing;
 use self::tree::TreeWatchers;
@@ -107,6 +108,7 @@ pub struct StoreActor {
     snapshots: SnapshotParts,
     /// Members that were asked what entries have done there, and have yet to answer.
     asking: BTreeSet<MemberId>,
+    last_comparison: Option<LastComparison>,
     healing: Healing,
     verification: Option<Verification>,
 }
@@ -140,6 +142,7 @@ impl StoreActor {
             index_awaited_since: None,
             snapshots,
             asking: BTreeSet::new(),
+            last_comparison: None,
             healing: Healing::default(),
         }
     }
