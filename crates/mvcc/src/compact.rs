@@ -4,7 +4,7 @@
 
 use crate::backend::{BackendError, Bucket, Op};
 use crate::contents::{Contents, KvHash};
-use crate::hash::{HASHES_MAX, Hasher, is_newest_at};
+use crate::hash::{HASHES_MAX, Hasher};
 use crate::row::{Row, main_revision, parse_revision_key, revision_key};
 use crate::version_chain::Older;
 use bytes::Bytes;
@@ -132,13 +132,21 @@ impl Job {
             }
             seen += 1;
             let at @ (row, tombstone) = parse_revision_key(key)?;
-            // A start does not bring a deletion into the index whose key has no other row any more,
-            // which a compaction that was interrupted may have left; it stays all the same.
-            let newest = is_newest_at(&shared.index, revision, row, value)?
-                || tombstone && row.main == revision && !has_version_of(shared, revision, value)?;
+            let user_key = Row::parse(value)?.key;
+            let (newest, is_only) = match shared.index.find_only(user_key, revision) {
+                Some((found, is_only)) if found.revision == row => (true, is_only),
+                // A start does not bring a deletion into the index whose key has no other row any
+                // more, which a compaction that was interrupted may have left; it stays all the same.
+                found => {
+                    let is_indexed =
+                        found.is_some_and(|(found, _)| found.revision.main == revision);
+                    (tombstone && row.main == revision && !is_indexed, false)
+                }
+            };
             let keep = newest && (!tombstone || row.main == revision);
-            if newest {
-                step.trims.push((Bytes::copy_from_slice(Row::parse(value)?.key), keep));
+            // Most keys have not changed since the last compaction, and need no work by the writer.
+            if newest && !(keep && is_only) {
+                step.trims.push((Bytes::copy_from_slice(user_key), keep));
             }
             if !keep {
                 step.ops.push((Bucket::Key, Bytes::copy_from_slice(key), None));
@@ -161,12 +169,6 @@ impl Job {
         }
         Ok(step)
     }
-}
-
-/// Whether the index has a version of the row's key that a revision made.
-fn has_version_of(shared: &Contents, revision: i64, value: &[u8]) -> Result<bool, BackendError> {
-    let found = shared.index.find(Row::parse(value)?.key, revision);
-    Ok(found.is_some_and(|found| found.revision.main == revision))
 }
 
 /// A Meta row that holds a revision.

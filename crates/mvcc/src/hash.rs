@@ -51,7 +51,7 @@ impl Hasher {
 }
 
 /// Whether the row is the version of its key that is newest at `at`.
-pub(crate) fn is_newest_at(
+fn is_newest_at(
     index: &Index,
     at: i64,
     revision: Revision,

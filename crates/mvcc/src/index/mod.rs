@@ -178,6 +178,13 @@ impl Index {
         self.path(key).record()?.find(at)
     }
 
+    /// [`Index::find`], and whether that is the key's only version.
+    pub(crate) fn find_only(&self, key: &[u8], at: i64) -> Option<(KeyVersion, bool)> {
+        let path = self.path(key);
+        let record = path.record()?;
+        Some((record.find(at)?, record.is_single()))
+    }
+
     /// The keys that lie in a leaf with this one, from it on.
     pub(crate) fn leaf(&self, key: &[u8]) -> Neighbours {
         let path = self.path(key);
