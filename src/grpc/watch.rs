@@ -426,10 +426,7 @@ async fn asked(
 }
 
 fn with_prev(edge: &Edge, events: &[Arc<Event>]) -> Vec<Bytes> {
-    let row_at = |key: &Bytes, revision| {
-        let request = rpc::RangeRequest { key: key.clone(), revision, ..Default::default() };
-        edge.reads.reader.range(&request).ok()?.kvs.into_iter().next()
-    };
+    let row_at = |key: &Bytes, revision| edge.reads.reader.previous_row(key, revision);
     events.iter().map(|event| event.with_prev(row_at).clone()).collect()
 }
 

@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn a_long_answer_takes_only_room_that_nobody_has() {
-        for (keys, bytes_max, is_cached) in [(100, 5_000, true), (2_000, 5_000, false)] {
+        for (keys, bytes_max, is_cached) in [(100, 5_200, true), (2_000, 5_200, false)] {
             let mut bed = filled(keys, |_| 10);
             bed.store.set_row_bytes_max(bytes_max);
             let reader = bed.store.reader();

@@ -17,6 +17,7 @@ mod fetch;
 mod hash;
 mod index;
 mod index_checkpoint;
+mod previous_row;
 mod range_cursor;
 mod read;
 mod read_snapshot;
