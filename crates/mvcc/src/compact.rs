@@ -135,8 +135,8 @@ impl Job {
             let user_key = Row::parse(value)?.key;
             let (newest, is_only) = match shared.index.find_only(user_key, revision) {
                 Some((found, is_only)) if found.revision == row => (true, is_only),
-                // A start does not bring a deletion into the index whose key has no other row any
-                // more, which a compaction that was interrupted may have left; it stays all the same.
+                // A start does not index a deletion whose key has no other row, as an interrupted
+                // compaction may leave it. It stays all the same.
                 found => {
                     let is_indexed =
                         found.is_some_and(|(found, _)| found.revision.main == revision);

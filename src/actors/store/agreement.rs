@@ -14,7 +14,7 @@ use rusd_storage::image::StoreImage;
 use std::time::{Duration, Instant};
 
 /// Fewer entries than this are compared at most once per [`FEW_ENTRIES_INTERVAL`]: a request to
-/// each peer in every round would be a tenth of the CPU time of a quiet cluster.
+/// each peer in every round would take up to a tenth of a quiet cluster's CPU time.
 const FEW_ENTRIES: u64 = 1_000;
 const FEW_ENTRIES_INTERVAL: Duration = Duration::from_secs(1);
 
