@@ -7,7 +7,6 @@ mod healing;
 mod tree;
 mod verification;
 
-use self::agreement::LastComparison;
 use self::compaction::Compaction;
 use self::healing::Healing;
 use self::tree::TreeWatchers;
@@ -108,7 +107,6 @@ pub struct StoreActor {
     snapshots: SnapshotParts,
     /// Members that were asked what entries have done there, and have yet to answer.
     asking: BTreeSet<MemberId>,
-    last_comparison: Option<LastComparison>,
     healing: Healing,
     verification: Option<Verification>,
 }
@@ -142,7 +140,6 @@ impl StoreActor {
             index_awaited_since: None,
             snapshots,
             asking: BTreeSet::new(),
-            last_comparison: None,
             healing: Healing::default(),
         }
     }

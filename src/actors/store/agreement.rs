@@ -11,25 +11,6 @@ use rusd_pb::etcdserverpb::{self as rpc, AlarmType, alarm_request::AlarmAction};
 use rusd_rafthttp::stores::Asked;
 use rusd_state::replica::consistency_check::{Finding, Heard};
 use rusd_storage::image::StoreImage;
-use std::time::{Duration, Instant};
-
-/// Fewer entries than this are compared at most once per [`FEW_ENTRIES_INTERVAL`]: a request to
-/// each peer in every round would take up to a tenth of a quiet cluster's CPU time.
-const FEW_ENTRIES: u64 = 1_000;
-const FEW_ENTRIES_INTERVAL: Duration = Duration::from_secs(1);
-
-/// When the peers were last asked, and the applied index at that time.
-#[derive(Clone, Copy)]
-pub(super) struct LastComparison {
-    at: Instant,
-    index: u64,
-}
-
-impl LastComparison {
-    fn is_recent(self, now: Instant, index: u64) -> bool {
-        now < self.at + FEW_ENTRIES_INTERVAL && index < self.index + FEW_ENTRIES
-    }
-}
 
 /// A member has answered, or will not.
 #[derive(Message)]
@@ -42,16 +23,12 @@ impl StoreActor {
         if self.verification.is_some() {
             return;
         }
-        let (now, index) = (self.pace.clock.now(), self.replica.applied_index());
-        let may_wait = self.replica.agreement().disputed().is_none()
-            && self.last_comparison.is_some_and(|last| last.is_recent(now, index));
-        for (id, wanted) in if may_wait { Vec::new() } else { self.replica.questions() } {
+        for (id, wanted) in self.replica.questions() {
             let Some(member) = self.replica.state.cluster.members().get(id).cloned() else {
                 continue;
             };
             let (stores, to) = (self.snapshots.stores.clone(), ctx.address());
             if stores.reaches(id) && self.asking.insert(id) {
-                self.last_comparison = Some(LastComparison { at: now, index });
                 self.snapshots.stores.runtime().spawn(async move {
                     to.do_send(Answered(id, stores.marks(&member, wanted).await));
                 });
@@ -147,17 +124,5 @@ impl Handler<Answered> for StoreActor {
             let findings = heard.map(|heard| self.replica.hear(id, &heard)).unwrap_or_default();
             findings.into_iter().for_each(|finding| self.found(finding, ctx));
         });
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn few_entries_wait_for_a_second_and_many_do_not() {
-        let last = LastComparison { at: Instant::now(), index: 50 };
-        let waits = |(ms, index)| last.is_recent(last.at + Duration::from_millis(ms), index);
-        assert_eq!([(999, 1_049), (1_000, 51), (200, 1_050)].map(waits), [true, false, false]);
     }
 }

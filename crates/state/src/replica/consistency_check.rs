@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// How often [`Agreement::questions`] is to be asked.
 pub const ROUND: Duration = Duration::from_millis(200);
-/// Rounds for which a member of another version is left alone: ten seconds or more.
+/// Rounds for which a member of another version is left alone: ten seconds.
 const FOREIGN_ROUNDS: u32 = 50;
 
 /// A member's answer.
