@@ -11,9 +11,6 @@ const REST_LOG_BYTES_MAX: u64 = 48 * 1024 * 1024;
 /// and how many bytes it may have.
 const REST_AFTER_SMALL_MAX: Duration = Duration::from_millis(300);
 const SMALL_BYTES: u64 = 1024 * 1024;
-/// The shortest rest while the log grows from each look to the next. Every checkpoint rewrites the
-/// branch and meta pages and syncs twice, however few rows it adds.
-const REST_WHILE_WRITING_MIN: Duration = Duration::from_secs(1);
 /// Nobody is disturbed, and a rest need not be longer than after a small one, once the log has
 /// grown by no more than this between two looks for so long.
 const QUIET_LOG_BYTES: u64 = 16 * 1024;
@@ -24,8 +21,6 @@ pub struct Rest {
     until: Instant,
     /// The same while little is written.
     until_if_quiet: Instant,
-    /// The same while writes keep coming.
-    until_if_writing: Instant,
     /// Nothing is done before, whoever waits.
     insisted: Instant,
     /// Bytes of the log at the last look.
@@ -44,7 +39,6 @@ impl Rest {
         Rest {
             until: now,
             until_if_quiet: now,
-            until_if_writing: now,
             insisted: now,
             log_bytes: 0,
             began_at_log_bytes: 0,
@@ -58,9 +52,7 @@ impl Rest {
     pub fn begin(&mut self, now: Instant, took: Duration, bytes: u64) {
         let rest = took * REST_FACTOR;
         let short = rest.min(REST_AFTER_SMALL_MAX);
-        let follows_compaction = std::mem::take(&mut self.is_next_short);
-        let is_short = follows_compaction || bytes <= SMALL_BYTES;
-        self.until_if_writing = if follows_compaction { now } else { now + REST_WHILE_WRITING_MIN };
+        let is_short = std::mem::take(&mut self.is_next_short) || bytes <= SMALL_BYTES;
         self.until = now + if is_short { short } else { rest };
         self.until_if_quiet = now + short;
         self.began_at_log_bytes = self.log_bytes;
@@ -72,7 +64,6 @@ impl Rest {
         if revision > self.compacted {
             (self.compacted, self.until, self.is_next_short) =
                 (revision, self.until_if_quiet, true);
-            self.until_if_writing = self.until;
         }
     }
 
@@ -87,15 +78,12 @@ impl Rest {
         if log_bytes.saturating_sub(self.log_bytes) > QUIET_LOG_BYTES {
             self.busy_at = now;
         }
-        let is_writing = std::mem::replace(&mut self.log_bytes, log_bytes) < log_bytes;
+        self.log_bytes = log_bytes;
         if is_awaited {
             return now >= self.insisted;
         }
         let is_quiet = now.duration_since(self.busy_at) >= QUIET_AFTER;
         let is_full = log_bytes.saturating_sub(self.began_at_log_bytes) >= REST_LOG_BYTES_MAX;
-        if is_writing && !is_full && now < self.until_if_writing {
-            return false;
-        }
         now >= if is_quiet || is_full { self.until_if_quiet } else { self.until }
     }
 }
@@ -108,23 +96,20 @@ mod tests {
     const LARGE: u64 = 64 * 1024 * 1024;
 
     #[test]
-    fn a_rest_follows_the_cost_of_its_checkpoint_and_lasts_a_second_while_writes_go_on() {
+    fn a_small_checkpoint_that_a_busy_disk_delays_is_followed_by_the_next_one_soon() {
         let start = Instant::now();
-        for (took, bytes, written, rest) in [
-            (5 * MS, 24_576, 0, 50 * MS),
-            (400 * MS, 24_576, 0, 300 * MS),
-            (5 * MS, 24_576, 1, 1_000 * MS),
-            (400 * MS, 24_576, 2 * QUIET_LOG_BYTES, 1_000 * MS),
-            (400 * MS, LARGE, 2 * QUIET_LOG_BYTES, 4_000 * MS),
-        ] {
+        for (took, bytes, rest) in
+            [(5 * MS, 24_576, 50 * MS), (400 * MS, 24_576, 300 * MS), (400 * MS, LARGE, 4_000 * MS)]
+        {
             let mut resting = Rest::new(start);
             resting.begin(start, took, bytes);
             let mut log_bytes = 0;
             let mut is_over = |at| {
-                log_bytes += written;
+                // Much is written all the time.
+                log_bytes += 2 * QUIET_LOG_BYTES;
                 resting.is_over(start + at, log_bytes, false)
             };
-            assert!(!is_over(rest - MS) && is_over(rest), "{took:?} {bytes} {written}");
+            assert!(!is_over(rest - MS) && is_over(rest));
         }
     }
 
