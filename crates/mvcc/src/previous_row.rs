@@ -1,5 +1,6 @@
 //! The previous values of watch events.
 
+use crate::contents::Contents;
 use crate::counts::Tally;
 use crate::read::Reader;
 use bytes::Bytes;
@@ -18,20 +19,25 @@ impl Reader {
         let published = shared.revision.load(Ordering::Acquire);
         let found = shared.index.find(key, revision).filter(|found| !found.tombstone)?;
         let row = shared.cache.remove_replaced(found.revision).or_else(|| {
-            // The next change of this key will then find its previous value in the cache.
-            if let Some(head) = shared.index.head(key)
-                && head.revision.main <= published
-                && !head.tombstone
-                && head.bytes <= CACHED_ROW_BYTES_MAX
-                && shared.cache.get(head.revision).is_none()
-                && let Ok(row) = shared.row(head.revision)
-            {
-                shared.cache.take(head.revision, &row);
-            }
+            cache_newest_row(&shared, key, published);
             shared.cache.get(found.revision).or_else(|| shared.row(found.revision).ok())
         });
         // Checked last, since a compaction may have trimmed the index meanwhile.
         row.filter(|_| (shared.compact_revision()..=published).contains(&revision))
+    }
+}
+
+/// Caches the key's row if it is small, so that its next change finds the previous value there.
+fn cache_newest_row(store: &Contents, key: &[u8], published: i64) {
+    // A version above `published` may still be rolled back.
+    if let Some(head) = store.index.head(key)
+        && head.revision.main <= published
+        && !head.tombstone
+        && head.bytes <= CACHED_ROW_BYTES_MAX
+        && store.cache.get(head.revision).is_none()
+        && let Ok(row) = store.row(head.revision)
+    {
+        store.cache.take(head.revision, &row);
     }
 }
 

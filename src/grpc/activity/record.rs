@@ -256,12 +256,7 @@ impl CallRecord {
         if std::mem::replace(&mut state.has_ended, true) {
             return;
         }
-        // A successful write has its line already.
-        if let Some(log) = self.activity.audit_log()
-            && !(code == Code::Ok
-                && state.audit.has_proposed
-                && self.audit_class(&state) == AuditClass::Write)
-        {
+        if let Some(log) = self.activity.audit_log() {
             let status = if code == Code::Ok { Status::ok("") } else { status() };
             self.audit_end(log, &state, &status);
         }
@@ -329,13 +324,9 @@ impl CallRecord {
         }
     }
 
-    fn audit_class(&self, state: &CallState) -> AuditClass {
-        state.audit.class.unwrap_or_else(|| AuditClass::of(self.method))
-    }
-
     fn audit_end(&self, log: &AuditLog, state: &CallState, status: &Status) {
         let audit = &state.audit;
-        let class = self.audit_class(state);
+        let class = audit.class.unwrap_or_else(|| AuditClass::of(self.method));
         let result = class.result(status);
         let is_wanted = match class {
             _ if result == AuditResult::Denied => !audit.has_logged_denial,

@@ -3,7 +3,6 @@
 
 use super::event::{AuditEvent, AuditKey, AuditResult};
 use jiff::Timestamp;
-use std::cell::RefCell;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -61,24 +60,11 @@ pub(super) fn of_gap(dropped: u64, time: Duration) -> String {
     format!("{},\"dropped\":{dropped}}}\n", begin(time))
 }
 
-thread_local! {
-    /// The second of this thread's last line, and the line's start up to that second.
-    static LAST_SECOND: RefCell<(u64, String)> = const { RefCell::new((u64::MAX, String::new())) };
-}
-
 fn begin(time: Duration) -> String {
     let mut line = String::with_capacity(USUAL_LINE_BYTES);
-    LAST_SECOND.with_borrow_mut(|(second, start)| {
-        if *second != time.as_secs() {
-            let whole = Timestamp::from_second(time.as_secs() as i64).unwrap_or_default();
-            *start = format!("{{\"time\":\"{}.", whole.strftime("%Y-%m-%dT%H:%M:%S"));
-            *second = time.as_secs();
-        }
-        line.push_str(start);
-    });
-    let digit = |unit| char::from(b'0' + (time.subsec_micros() / unit % 10) as u8);
-    line.extend([100_000, 10_000, 1_000, 100, 10, 1].map(digit));
-    line + "Z\""
+    let time = Timestamp::from_microsecond(time.as_micros() as i64).unwrap_or_default();
+    let _ = write!(line, "{{\"time\":\"{time:.6}\"");
+    line
 }
 
 /// Returns the number of keys that did not fit.
