@@ -11,12 +11,17 @@ fn file_bytes(member: &Member) -> u64 {
     std::fs::metadata(member.data_dir().join("member/snap/db")).unwrap().len()
 }
 
-/// Leaves a file of 110 MB with one small key.
-async fn fill_and_free(member: &Member) {
+/// Leaves a file with 110 MB of free space, one small key and `kept_mb` of other values.
+async fn fill_and_free(member: &Member, kept_mb: u64) {
+    for number in 0..kept_mb {
+        member.put_bytes(format!("kept{number}"), 1_000_000).await.unwrap();
+    }
     for _ in 0..110 {
         member.put_bytes("key", 1_000_000).await.unwrap();
     }
-    member.until("the file has the values", async || file_bytes(member) > 110_000_000).await;
+    // What is compacted before a checkpoint never reaches the file.
+    let bytes = (110 + kept_mb) * 1_000_000;
+    member.until("the file has the values", async || file_bytes(member) > bytes).await;
     member.compact(member.put("key", "kept").await.unwrap()).await;
 }
 
@@ -26,7 +31,7 @@ async fn auto_defrag_shrinks_the_file_unless_disabled_and_leaves_alarms() {
     member.stop().await;
     member.set("ETCD_AUTO_DEFRAG", "false");
     member.run("").await;
-    fill_and_free(&member).await;
+    fill_and_free(&member, 0).await;
     let no_space = rpc::AlarmType::Nospace as i32;
     let raised = member.alarm(AlarmAction::Activate, member.id().await, no_space).await;
     // Longer than a run would take to become due.
@@ -49,7 +54,7 @@ async fn auto_defrag_gives_up_on_a_full_disk() {
     let full = flag.path().join("full");
     let failpoints = format!("disk-room=return(while {})", full.display());
     let member = single_with(&["--quota-backend-bytes=130000000"], &failpoints).await;
-    fill_and_free(&member).await;
+    fill_and_free(&member, 0).await;
     std::fs::write(&full, "").unwrap();
     member.measures("rusd_auto_defrag_total{result=\"given_up\"}", "1").await;
     member.logged("the disk has no space for a copy").await;
@@ -63,10 +68,7 @@ async fn auto_defrag_gives_up_before_it_would_throttle_writes() {
     // At a second for each 128 KiB, the run would take over two minutes.
     let member =
         single_with(&["--quota-backend-bytes=150000000"], "checkpoint-write=sleep(1000)").await;
-    for number in 0..18 {
-        member.put_bytes(format!("kept{number}"), 1_000_000).await.unwrap();
-    }
-    fill_and_free(&member).await;
+    fill_and_free(&member, 18).await;
     member.logged("starting an automatic defragmentation").await;
     // The put is in the branch that is not taken, so the log grows and the data does not.
     let put = rpc::PutRequest { key: "k".into(), value: vec![0; 1 << 20].into(), ..<_>::default() };
