@@ -222,7 +222,7 @@ impl WatchHub {
                 let from_now = start == 0 || start < 0 && start >= self.reader.compact_revision();
                 let id = spec.and_then(|spec| match from_now {
                     true => watchers.create_from_now(stream, id, spec, revision),
-                    false => watchers.create(stream, id, spec, start),
+                    false => watchers.create_at(stream, id, spec, start, revision),
                 });
                 Notice::Created { id, revision }
             }

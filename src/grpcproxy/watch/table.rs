@@ -266,7 +266,8 @@ impl Table {
         joint.next = joint.next.max(header.revision + 1);
         for (client, watcher_id) in &joint.watchers {
             let Some(client) = self.clients.get(client) else { continue };
-            if client.watchers.get(watcher_id).is_some_and(|watcher| watcher.progress) {
+            let is_due = |watcher: &Watcher| watcher.progress && joint.next >= watcher.next;
+            if client.watchers.get(watcher_id).is_some_and(is_due) {
                 let (header, watch_id) = (Some(header), *watcher_id);
                 client.outlet.push(rpc::WatchResponse { header, watch_id, ..Default::default() });
             }

@@ -453,6 +453,25 @@ fn progress_is_not_told_before_the_revision_that_a_watcher_asked_for() {
 }
 
 #[test]
+fn progress_waits_for_the_revision_of_the_created_response() {
+    let mut world = World::new(10);
+    world.write(&[(0, false)]);
+    let stream = StreamId(0);
+    let spec = Spec::new(b"z", b"", false, false).unwrap();
+    // The store has published revision 4, and the head is at 2.
+    world.watchers.create_from_now(stream, 1, spec, 4).unwrap();
+    assert_eq!(world.watchers.progress(stream), None);
+    for _ in 0..2 {
+        assert_eq!(world.watchers.progress_of(stream, 1), None);
+        assert_eq!(world.watchers.take_caught_up(), []);
+        world.write(&[(0, false)]);
+    }
+    assert_eq!(world.watchers.take_caught_up(), [(stream, 4)]);
+    assert_eq!(world.watchers.take_caught_up(), []);
+    assert_eq!(world.watchers.progress_of(stream, 1), Some(4));
+}
+
+#[test]
 fn a_watcher_far_behind_does_not_hold_up_one_that_is_near() {
     let mut world = World::new(100);
     for _ in 0..200 {

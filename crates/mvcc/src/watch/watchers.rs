@@ -67,6 +67,8 @@ pub(super) struct Watcher {
     pub(super) spec: Arc<Spec>,
     /// The revision that it asked for, 0 for none.
     pub(super) start: i64,
+    /// The revision in its "created" response.
+    pub(super) created: i64,
     pub(super) next: i64,
     pub(super) state: WatcherState,
     /// Has a place in the queue.
@@ -120,8 +122,8 @@ pub struct Watchers {
     pub(super) head: Option<i64>,
     pub(super) flight: Option<Flight>,
     pub(super) passes: u64,
-    /// Streams that caught up while a progress notice was wanted.
-    pub(super) caught_up: Vec<StreamId>,
+    /// Streams that wait for a progress notification and have no unsynced watcher.
+    pub(super) caught_up: BTreeSet<StreamId>,
     pub(super) count: usize,
     pub(super) lagging: usize,
 }
@@ -191,7 +193,20 @@ impl Watchers {
         spec: Spec,
         start: i64,
     ) -> Result<i64, WatchRefusal> {
-        self.add(stream, id, spec, (start, start))
+        self.create_at(stream, id, spec, start, 0)
+    }
+
+    /// [`Watchers::create`] while the store is at `revision`, which may be ahead of the head. No
+    /// progress notification is below it.
+    pub fn create_at(
+        &mut self,
+        stream: StreamId,
+        id: i64,
+        spec: Spec,
+        start: i64,
+        revision: i64,
+    ) -> Result<i64, WatchRefusal> {
+        self.add(stream, id, spec, (start, start), revision)
     }
 
     /// The same for one that gets what follows `revision`, the newest there is.
@@ -202,7 +217,7 @@ impl Watchers {
         spec: Spec,
         revision: i64,
     ) -> Result<i64, WatchRefusal> {
-        self.add(stream, id, spec, (0, revision + 1))
+        self.add(stream, id, spec, (0, revision + 1), revision)
     }
 
     fn add(
@@ -211,6 +226,7 @@ impl Watchers {
         id: i64,
         spec: Spec,
         (start, next): (i64, i64),
+        created: i64,
     ) -> Result<i64, WatchRefusal> {
         let home = self.streams.get_mut(&stream).expect("watchers are made on open streams");
         let id = match id {
@@ -231,6 +247,7 @@ impl Watchers {
             id,
             spec: Arc::new(spec),
             start,
+            created,
             next,
             state: WatcherState::Compacted,
             queued: false,
@@ -345,7 +362,7 @@ impl Watchers {
         let home = self.stream(stream);
         if home.progress_wanted && home.lagging == 0 {
             home.progress_wanted = false;
-            self.caught_up.push(stream);
+            self.caught_up.insert(stream);
         }
     }
 
@@ -374,7 +391,6 @@ impl Watchers {
         self.ready.clear();
         self.queue.clear();
         self.flight = None;
-        self.caught_up.clear();
         self.lagging = 0;
         self.free.clear();
         for home in self.streams.values_mut() {
@@ -499,9 +515,10 @@ impl Watchers {
     }
 
     /// Asks for a progress notice on behalf of all watchers of a stream: the revision, if they are
-    /// synced. If some lag, the stream turns up in [`Watchers::take_caught_up`] later. A stream
-    /// with no watcher, with an ended one that is not canceled, or with one whose first revision is
-    /// still to come, gets none (etcd v3.5.36 `server/mvcc/watchable_store.go` progressIfSync).
+    /// synced. If some lag, or the head has not reached the revision at which one was created, the
+    /// stream turns up in [`Watchers::take_caught_up`] later. A stream with no watcher, with an
+    /// ended one that is not canceled, or with one whose first revision is still to come, gets none
+    /// (etcd v3.5.36 `server/mvcc/watchable_store.go` progressIfSync).
     pub fn progress(&mut self, stream: StreamId) -> Option<i64> {
         let home = self.streams.get_mut(&stream)?;
         if home.watchers.is_empty() || home.compacted > 0 {
@@ -511,13 +528,21 @@ impl Watchers {
             home.progress_wanted = true;
             return None;
         }
-        let home = &self.streams[&stream];
-        self.head.filter(|head| home.watchers.values().all(|slot| self.has_begun(*slot, *head)))
+        let (home, head) = (&self.streams[&stream], self.head?);
+        if home.watchers.values().all(|slot| self.has_begun(*slot, head)) {
+            return Some(head);
+        }
+        let mut watchers = home.watchers.values().filter_map(|slot| self.watcher(*slot));
+        if watchers.any(|watcher| watcher.created > head) {
+            // The store publishes a revision before its events arrive here.
+            self.caught_up.insert(stream);
+        }
+        None
     }
 
     /// Who goes on from a notice before its first revision would get what it did not ask for.
     fn has_begun(&self, slot: u32, head: i64) -> bool {
-        self.watcher(slot).is_some_and(|watcher| watcher.start <= head)
+        self.watcher(slot).is_some_and(|watcher| watcher.start.max(watcher.created) <= head)
     }
 
     /// The revision up to which a watcher has everything, if it is synced.

@@ -49,7 +49,9 @@ impl Table {
         let mut revision = i64::MAX;
         for watcher in client.watchers.values() {
             let joint = watcher.joint.and_then(|joint| self.joints.get(&joint));
-            match joint.filter(|joint| joint.confirmed_at > asked_at) {
+            // The watcher may have been created at a member that is ahead of the upstream watch's.
+            match joint.filter(|joint| joint.confirmed_at > asked_at && joint.next >= watcher.next)
+            {
                 Some(joint) => revision = revision.min(joint.next - 1),
                 None => return,
             }

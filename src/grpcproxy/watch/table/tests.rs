@@ -357,6 +357,24 @@ fn a_refusal_is_for_the_one_in_whose_name_it_was_asked() {
 }
 
 #[test]
+fn progress_is_not_below_the_created_revision_of_a_member_that_is_ahead() {
+    let mut world = World::at(5);
+    let (first, second) = (world.client(""), world.client(""));
+    world.watch(first, 0);
+    world.settle();
+    world.table.watch(second, create(0), Ok(header(7)));
+    world.table.ask_progress(second);
+    world.act();
+    world.settle();
+    assert_eq!(world.readers[&second].others, []);
+    world.reach(7);
+    world.look(false);
+    world.settle();
+    let notified = world.readers[&second].others.iter().map(|other| other.header.unwrap().revision);
+    assert_eq!(notified.collect::<Vec<_>>(), [7]);
+}
+
+#[test]
 fn compacted_revisions_end_watchers_that_want_them() {
     let mut world = World::at(50);
     world.compacted = 20;
