@@ -11,7 +11,7 @@ use rpc::watch_create_request::FilterType;
 use rpc::watch_request::RequestUnion;
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::error::Error;
-use rusd_base::limits::WATCH_REQUESTS_MAX;
+use rusd_base::limits::{WATCH_PASS_BYTES_MAX, WATCH_REQUESTS_MAX, WATCH_RESPONSE_BYTES_MAX};
 use rusd_base::release;
 use rusd_base::threads;
 use rusd_mvcc::watch::{Delivery, Event, Item, Spec};
@@ -357,7 +357,7 @@ impl Session {
 
     async fn respond(&mut self, item: Item) -> Result<(), Status> {
         let times = release::minor().times_requests;
-        let timed = times.then(|| (SystemClock.now(), item.events.len()));
+        let begun = times.then(|| SystemClock.now());
         let mut response = self.response(item.revision, item.id);
         let Some(style) = self.watchers.get_mut(&item.id) else {
             return Ok(());
@@ -367,24 +367,34 @@ impl Session {
             style.progress = Some(false);
         }
         let fragment = style.fragment;
-        if !style.prev_kv {
-            response.events = item.events.iter().map(|event| event.encoded().clone()).collect();
+        // Fragments keep the messages small, so only memory needs a bound.
+        let bytes_max = if fragment { WATCH_PASS_BYTES_MAX } else { WATCH_RESPONSE_BYTES_MAX };
+        let (events, mut item) = if !style.prev_kv {
+            (leading_revisions(&item.events, bytes_max, Event::encoded), item)
         } else if item.events.len() <= PREV_ROWS_INLINE_MAX {
-            response.events = with_prev(&self.edge, &item.events);
+            (with_prev(&self.edge, &item.events, bytes_max), item)
         } else {
             let edge = self.edge.clone();
-            let looked = threads::blocking(move || with_prev(&edge, &item.events)).await;
-            response.events = looked.map_err(|error| Status::internal(error.to_string()))?;
+            let lookup = move || (with_prev(&edge, &item.events, bytes_max), item);
+            threads::blocking(lookup).await.map_err(|error| Status::internal(error.to_string()))?
+        };
+        let count = events.len();
+        response.events = events;
+        if count < item.events.len() {
+            // A client may resume after the header's revision, so it must not cover the rest.
+            response.header.get_or_insert_default().revision = item.events[count - 1].mod_revision;
+            item.events.drain(..count);
+            self.items.push_front(item);
         }
         if fragment {
             self.ready.extend(fragments(response, self.edge.message_bytes_max()));
         } else {
             self.ready.push_back(response);
         }
-        if let Some((begun, events)) = timed {
+        if let Some(begun) = begun {
             let took = SystemClock.now().duration_since(begun).as_secs_f64();
             metrics().watch_send.observe(took);
-            metrics().watch_send_event.observe(took / events.max(1) as f64);
+            metrics().watch_send_event.observe(took / count.max(1) as f64);
         }
         Ok(())
     }
@@ -425,9 +435,29 @@ async fn asked(
     }
 }
 
-fn with_prev(edge: &Edge, events: &[Arc<Event>]) -> Vec<Bytes> {
+/// [`leading_revisions`] with previous values.
+fn with_prev(edge: &Edge, events: &[Arc<Event>], bytes_max: usize) -> Vec<Bytes> {
     let row_at = |key: &Bytes, revision| edge.reads.reader.previous_row(key, revision);
-    events.iter().map(|event| event.with_prev(row_at).clone()).collect()
+    leading_revisions(events, bytes_max, |event| event.with_prev(row_at))
+}
+
+/// Encodes the events of as many whole revisions as fit into `bytes_max`, and at least one.
+fn leading_revisions(
+    events: &[Arc<Event>],
+    bytes_max: usize,
+    encode: impl Fn(&Event) -> &Bytes,
+) -> Vec<Bytes> {
+    let (mut encoded, mut bytes) = (Vec::with_capacity(events.len()), 0);
+    for revision in events.chunk_by(|a, b| a.mod_revision == b.mod_revision) {
+        let before = encoded.len();
+        encoded.extend(revision.iter().map(|event| encode(event).clone()));
+        bytes += encoded[before..].iter().map(Bytes::len).sum::<usize>();
+        if bytes > bytes_max && before > 0 {
+            encoded.truncate(before);
+            break;
+        }
+    }
+    encoded
 }
 
 /// Up to a tenth more, so that streams opened together are not due together.

@@ -74,6 +74,9 @@ pub const WATCH_STREAM_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const WATCH_SCARCE_BYTES_MAX: usize = 32 * 1024;
 /// Bytes of events of one stream from which on no more are joined into the responses at hand.
 pub const WATCH_JOIN_BYTES_MAX: usize = 256 * 1024;
+/// Bytes of events, with their previous values, in a watch response of several revisions. Most gRPC
+/// clients reject a message over 4 MiB.
+pub const WATCH_RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 /// Requests of one watch stream on their way to the hub and back (etcd v3.5.17 ctrlStreamBufLen
 /// holds 16 answers).
 pub const WATCH_REQUESTS_MAX: usize = 64;

@@ -62,3 +62,35 @@ async fn watch_hub_panics_and_streams_go_on() {
     let restarts = member.metric("rusd_actor_restarts_total{actor=\"WatchHub\"}").await;
     assert_eq!(restarts.as_deref(), Some("2"));
 }
+
+/// The client has gRPC's default limit of 4 MiB per message.
+#[tokio::test]
+async fn watch_responses_of_several_revisions_are_bounded_with_their_previous_values() {
+    const REVISIONS: i64 = 12;
+    let member = single("").await;
+    for number in 0..REVISIONS {
+        for half in ["a", "b"] {
+            member.put_bytes(format!("watched/{number:02}{half}"), 250_000).await.unwrap();
+        }
+    }
+    let mut last = 0;
+    for number in 0..REVISIONS {
+        let keys = ["a", "b"].map(|half| (format!("watched/{number:02}{half}"), Vec::new()));
+        last = member.put_all(keys.into_iter()).await;
+    }
+    let mut next = last - REVISIONS + 1;
+    let mut responses = watch(&member, next).await;
+    while next <= last {
+        let response = responses.message().await.unwrap().unwrap();
+        for revision in response.events.chunks(2) {
+            assert_eq!(revision.len(), 2, "a revision is split");
+            for event in revision {
+                let event: Event = prost::Message::decode(event.clone()).unwrap();
+                assert_eq!(event.kv.unwrap().mod_revision, next);
+                assert_eq!(event.prev_kv.unwrap().value.len(), 250_000);
+            }
+            next += 1;
+        }
+        assert_eq!(response.header.unwrap().revision, next - 1);
+    }
+}
