@@ -59,6 +59,12 @@ pub fn watch_denial(refusal: Error) -> String {
     format!("rpc error: code = {:?} desc = {}", code(refusal), refusal.text())
 }
 
+/// The status that ends a watch stream which was opened before authentication was enabled. Clients
+/// resume after `Unavailable`, and log in first.
+pub fn watch_needs_login() -> Status {
+    Status::unavailable("etcdserver: authentication was enabled, open the watch again")
+}
+
 /// The status for a snapshot that this member cannot make, or not to its end.
 pub fn snapshot_failed() -> Status {
     Status::internal("etcdserver: failed to make a snapshot")

@@ -35,6 +35,8 @@ const NO_WATCHER: i64 = -1;
 const PREV_ROWS_INLINE_MAX: usize = 8;
 /// Bytes of the tag of `WatchResponse.events`.
 const EVENT_TAG_BYTES: usize = 1;
+/// Longest wait for WatchHub's last progress notifications before a stream ends.
+const LAST_PROGRESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Watch over the hub.
 pub struct Service(pub Arc<Edge>);
@@ -70,6 +72,9 @@ struct Style {
     fragment: bool,
     /// Progress notices are wanted; true unless events went out since the last look.
     progress: Option<bool>,
+    /// The revision from which the client would resume on another stream. 0 for a watcher from
+    /// "now" that has had no response since its creation.
+    resume_revision: i64,
 }
 
 impl Style {
@@ -109,6 +114,8 @@ struct Session {
     denied: BTreeSet<i64>,
     /// The client as WatchHub knows it.
     client: Client,
+    /// Ends the stream once `ready` is sent.
+    end: Option<Status>,
 }
 
 impl Session {
@@ -127,6 +134,7 @@ impl Session {
             auth_changes: edge.node.core().map(|core| core.auth.changes()),
             denied: BTreeSet::new(),
             client: Client::default(),
+            end: None,
             edge,
             watching,
             requests: Some(requests),
@@ -142,15 +150,15 @@ impl Session {
     /// The next response; an error ends the stream.
     async fn next(&mut self) -> Result<rpc::WatchResponse, Status> {
         loop {
-            if self
-                .auth_changes
-                .as_ref()
-                .is_some_and(|changes| changes.has_changed().is_ok_and(|changed| changed))
-            {
+            let changes = self.auth_changes.as_ref().filter(|_| self.end.is_none());
+            if changes.is_some_and(|changes| changes.has_changed().is_ok_and(|changed| changed)) {
                 self.look_at_permissions().await;
             }
             if let Some(response) = self.ready.pop_front() {
                 return Ok(response);
+            }
+            if let Some(status) = self.end.take() {
+                return Err(status);
             }
             if let Some(item) = self.items.pop_front() {
                 self.respond(item).await?;
@@ -196,6 +204,7 @@ impl Session {
                     prev_kv: create.prev_kv,
                     fragment: create.fragment,
                     progress: create.progress_notify.then_some(true),
+                    resume_revision: create.start_revision.max(0),
                 };
                 let permitted = self.permit_anew(&mut style).await;
                 self.record_watcher(&create, permitted.err());
@@ -319,7 +328,9 @@ impl Session {
         }
     }
 
-    /// Ends watchers whose owner may no longer read what they see.
+    /// Ends watchers whose owner may no longer read what they see. If such a watcher dates from
+    /// before authentication was enabled, the whole stream ends instead: its client had no way to
+    /// get a token, and logs in when it opens the next one.
     ///
     /// DEVIATION: in etcd they go on.
     async fn look_at_permissions(&mut self) {
@@ -327,9 +338,10 @@ impl Session {
             changes.mark_unchanged();
         }
         let Some(authority) = self.edge.authority() else { return };
-        let mut denied = Vec::new();
+        let (mut denied, mut needs_login) = (Vec::new(), false);
         for (&id, style) in &mut self.watchers {
-            if style.owner.is_none() {
+            let predates_auth = style.owner.is_none();
+            if predates_auth {
                 // Made while authentication was off.
                 let identity = current_call::identify(authority, &self.credentials).await;
                 style.owner = identity.ok().flatten().map(|identity| identity.name);
@@ -340,8 +352,10 @@ impl Session {
                 .as_ref()
                 .map_or(Caller::default(), |name| Caller { name, revision: state.revision() });
             let allowed = style.permit(&state, &caller);
-            if let Err(refusal) = allowed {
-                denied.push((id, status::watch_denial(refusal)));
+            match allowed {
+                Ok(()) => {}
+                Err(_) if predates_auth => needs_login = true,
+                Err(refusal) => denied.push((id, status::watch_denial(refusal))),
             }
         }
         for (id, cancel_reason) in denied {
@@ -352,6 +366,46 @@ impl Session {
             self.denied.insert(id);
             self.watching.cancel(id);
             self.unanswered += 1;
+        }
+        if needs_login {
+            let _ = tokio::time::timeout(LAST_PROGRESS_TIMEOUT, self.queue_last_progress()).await;
+            self.end = Some(status::watch_needs_login());
+        }
+    }
+
+    /// Drops the events that are not in a response yet, before the stream ends. Queues a progress
+    /// notification for each watcher that could not resume exactly without one: its revision is
+    /// compacted, or is that of its "created" response, whose events clientv3 would request.
+    async fn queue_last_progress(&mut self) {
+        let oldest = self.edge.reads.reader.compact_revision().max(1);
+        let stale = self.watchers.iter().filter(|(_, style)| style.resume_revision < oldest);
+        let mut stale: BTreeSet<i64> = stale.map(|(id, _)| *id).collect();
+        stale.iter().for_each(|id| self.watching.progress_of(*id));
+        // WatchHub responds in order, so its response to this comes after those notifications.
+        self.watching.progress();
+        self.unanswered += 1;
+        loop {
+            for item in std::mem::take(&mut self.items) {
+                if let Some(first) = item.events.first().filter(|_| stale.remove(&item.id)) {
+                    self.ready.push_back(self.response(first.mod_revision - 1, item.id));
+                }
+            }
+            if self.unanswered == 0 {
+                return;
+            }
+            match self.watching.next().await {
+                Some(Notice::Events(Delivery { items })) => self.items = items.into(),
+                Some(Notice::Progress { id, revision }) if stale.remove(&id) => {
+                    self.ready.push_back(self.response(revision, id));
+                }
+                Some(Notice::Progress { .. } | Notice::Compacted { .. }) => {}
+                Some(Notice::Canceled { id, .. }) => {
+                    stale.remove(&id);
+                    self.unanswered -= 1;
+                }
+                Some(Notice::Created { .. } | Notice::Done) => self.unanswered -= 1,
+                None => return,
+            }
         }
     }
 
@@ -380,6 +434,9 @@ impl Session {
         };
         let count = events.len();
         response.events = events;
+        if let Some(last) = item.events[..count].last() {
+            style.resume_revision = last.mod_revision + 1;
+        }
         if count < item.events.len() {
             // A client may resume after the header's revision, so it must not cover the rest.
             response.header.get_or_insert_default().revision = item.events[count - 1].mod_revision;

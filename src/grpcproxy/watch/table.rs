@@ -8,8 +8,9 @@
 use super::client::{Client, ClientId, Span, Watcher, WatcherKey};
 use super::event::{Event, Taste};
 use super::links::{Effect, Joint, Links};
-use crate::grpc::status::watch_refusal;
+use crate::grpc::status::{watch_needs_login, watch_refusal};
 use rpc::watch_create_request::FilterType;
+use rusd_base::error::Error;
 use rusd_mvcc::watch::WatchRefusal;
 use rusd_obs::metrics::metrics;
 use rusd_pb::etcdserverpb as rpc;
@@ -296,6 +297,11 @@ impl Table {
         let Some(joint) = self.joints.get(&id) else { return };
         let token = joint.token.clone();
         let compacted = answer.compact_revision;
+        // Each watcher passed a permission check, so authentication was enabled since.
+        let denials = [Error::UserEmpty, Error::PermissionDenied];
+        let needs_login = token.is_empty()
+            && answer.created
+            && denials.iter().any(|denial| answer.cancel_reason.ends_with(denial.text()));
         for place in self.end(id, false) {
             let Some(client) = self.clients.get_mut(&place.0) else { continue };
             let Some(watcher) = client.watchers.get(&place.1) else { continue };
@@ -308,10 +314,30 @@ impl Table {
                 self.join(place);
                 continue;
             }
+            if needs_login {
+                self.end_for_login(place.0);
+                continue;
+            }
             client.watchers.remove(&place.1);
             let answer = rpc::WatchResponse { created: false, ..answer.clone() };
             client.outlet.push(rpc::WatchResponse { watch_id: place.1, ..answer });
         }
+    }
+
+    /// Ends a client's stream, so that it logs in and resumes. Each watcher first gets a progress
+    /// notification, since the revision of its last event may be compacted.
+    fn end_for_login(&mut self, id: ClientId) {
+        let Some(client) = self.clients.get(&id) else { return };
+        for (&watch_id, watcher) in &client.watchers {
+            let upstream = watcher.joint.and_then(|joint| self.joints.get(&joint));
+            let revision = watcher.next.max(upstream.map_or(0, |joint| joint.next)) - 1;
+            if (1..=self.latest.revision).contains(&revision) {
+                let header = Some(rpc::ResponseHeader { revision, ..self.latest });
+                client.outlet.push(rpc::WatchResponse { header, watch_id, ..Default::default() });
+            }
+        }
+        client.outlet.fail(watch_needs_login());
+        self.gone(id);
     }
 
     /// A link is lost; its joints go on over a new one. `is_leaderless` if no member has a leader.

@@ -1,6 +1,6 @@
 //! Users, tokens and permissions across restarts, members and panics.
 
-use super::daemon::{Member, leader, members, start};
+use super::daemon::{Member, grpc_proxy, leader, members, start};
 use rpc::watch_request::RequestUnion;
 use rusd::pb::authpb::Permission;
 use rusd::pb::etcdserverpb as rpc;
@@ -239,6 +239,60 @@ async fn auth_watches_end_with_the_permission() {
         break;
     }
     assert_eq!(ended, [0, 2], "before any event of a later revision");
+}
+
+/// Watches a key that has no event after a compaction, and resumes as clientv3 does.
+async fn watch_resumes_after_auth_is_enabled(member: &Member, endpoint: &Member) {
+    let open = async |token: &str, start_revision| {
+        let create =
+            rpc::WatchCreateRequest { key: "a".into(), start_revision, ..Default::default() };
+        let create = rpc::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let requests = tokio_stream::iter([create]).chain(tokio_stream::pending());
+        endpoint.watch().watch(with_token(token, requests)).await.unwrap().into_inner()
+    };
+    member.put("a", "before").await.unwrap();
+    let mut responses = open("", 0).await;
+    let mut resume = responses.message().await.unwrap().unwrap().header.unwrap().revision;
+    if member.client_port == endpoint.client_port {
+        member.put("other", "").await.unwrap();
+        member.compact(member.put("other", "").await.unwrap()).await;
+    }
+    enable(member).await;
+    let user = log_in(member, "u").await.unwrap();
+    put(member, &user, "a").await.unwrap();
+    let status = loop {
+        match responses.message().await {
+            Ok(response) => {
+                let response = response.unwrap();
+                assert!(response.events.is_empty() && !response.canceled, "{response:?}");
+                resume = response.header.unwrap().revision + 1;
+            }
+            Err(status) => break status,
+        }
+    };
+    assert_eq!(status.code(), Code::Unavailable);
+    let denied = open("", resume).await.message().await.unwrap().unwrap();
+    assert!(denied.canceled && denied.cancel_reason.contains("user name is empty"), "{denied:?}");
+    let mut responses = open(&user, resume).await;
+    assert!(responses.message().await.unwrap().unwrap().created);
+    let response = responses.message().await.unwrap().unwrap();
+    assert_eq!(response.events.len(), 1, "{response:?}");
+    let event: rusd::pb::mvccpb::Event = prost::Message::decode(&*response.events[0]).unwrap();
+    assert_eq!(event.kv.unwrap().version, 2);
+}
+
+#[tokio::test]
+async fn auth_enable_lets_watches_resume() {
+    let all = start(members(1, QUICK), "").await;
+    watch_resumes_after_auth_is_enabled(&all[0], &all[0]).await;
+}
+
+#[tokio::test]
+async fn auth_enable_lets_watches_resume_through_a_proxy() {
+    let all = start(members(1, QUICK), "").await;
+    let mut proxy = grpc_proxy(&all, &[]);
+    proxy.run("").await;
+    watch_resumes_after_auth_is_enabled(&all[0], &proxy).await;
 }
 
 /// However often a password was right, it is wrong once it is changed or its user is gone.
