@@ -22,7 +22,7 @@ export RUST_TEST_THREADS
 
 .DEFAULT_GOAL := help
 .PHONY: help build release packages installs operations check test unit it sim e2e diff deploy-test \
-	kill mixed chaos swap-test random-ops power-cut e2e-run e2e-short clients patroni kubernetes kubernetes-storage \
+	kill mixed chaos swap-test random-ops versus power-cut e2e-run e2e-short clients patroni kubernetes kubernetes-storage \
 	incidents inspection-test bench fuzz cluster run fmt lint fix verify clean ci field door judge judges
 
 help: ## List the targets
@@ -83,6 +83,9 @@ swap-test: ## etcd and rusd in turns on one directory, by SIGKILL: ARGS=
 
 random-ops: ## Random restarts, swaps, membership changes, full disks, copies and restores: SEED= SEEDS= ARGS="--jobs 8"
 	scripts/judge.sh random-ops --seed $(SEED) $(if $(SEEDS),--seeds $(SEEDS)) $(ARGS)
+
+versus: ## The same faults on etcd and on rusd, as clientv3 sees them: SEED= SEEDS= ARGS="--faults full-disk,pause"
+	scripts/judge.sh versus --seed $(SEED) $(if $(SEEDS),--seeds $(SEEDS)) $(ARGS)
 
 power-cut: ## Power cuts on ext4 and XFS lose no acknowledged write: SEED= ARGS="--cuts 300", as root
 	scripts/judge.sh power-cut --seed $(SEED) $(ARGS)

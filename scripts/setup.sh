@@ -48,6 +48,11 @@ fi
 if [[ $verb == lint || $verb == verify ]]; then
   python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
 fi
+if [[ $verb == versus ]]; then
+  want unshare util-linux
+  want ip iproute2
+  want nft nftables
+fi
 if [[ $verb == power-cut ]]; then
   want mkfs.ext4 e2fsprogs
   want mkfs.xfs xfsprogs

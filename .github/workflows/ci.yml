@@ -74,6 +74,7 @@ jobs:
               make sim SEEDS=2000
               make fuzz SECONDS=60
               as_root make random-ops SEEDS=200
+              as_root scripts/setup.sh versus SEEDS=50
               as_root scripts/setup.sh power-cut
           - name: deployment tests
             run: |

@@ -25,7 +25,7 @@ type Certs struct {
 	Client        *tls.Config
 }
 
-// MakeCerts writes a CA and a certificate into dir: for these names, or for loopback.
+// MakeCerts writes a CA and a certificate into dir: for these names and IP addresses, or for loopback.
 func MakeCerts(dir string, names ...string) *Certs {
 	caKey := step.Get(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	ca := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "judge CA"},
@@ -38,7 +38,14 @@ func MakeCerts(dir string, names ...string) *Certs {
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, DNSNames: []string{"localhost"}}
 	if len(names) > 0 {
-		leaf.IPAddresses, leaf.DNSNames = nil, names
+		leaf.IPAddresses, leaf.DNSNames = nil, nil
+	}
+	for _, name := range names {
+		if ip := net.ParseIP(name); ip != nil {
+			leaf.IPAddresses = append(leaf.IPAddresses, ip)
+		} else {
+			leaf.DNSNames = append(leaf.DNSNames, name)
+		}
 	}
 	der := step.Get(x509.CreateCertificate(rand.Reader, leaf, ca, &key.PublicKey, caKey))
 	kb := step.Get(x509.MarshalECPrivateKey(key))

@@ -26,6 +26,8 @@ type Node struct {
 	Adv  string // peer URL for the others, if that is another
 	TLS  *tls.Config
 	Env  []string // added to the environment
+	// Spawn, when set, starts the process. It must make sure that the process dies with the judge.
+	Spawn func(*exec.Cmd) error
 
 	mu   sync.Mutex
 	cmd  *exec.Cmd
@@ -46,7 +48,11 @@ func (n *Node) Start() error {
 	cmd.Stdout, cmd.Stderr = f, f
 	cmd.Dir = n.Cwd
 	cmd.Env = append(cleanEnv(), n.Env...)
-	if err := startChild(cmd); err != nil {
+	spawn := n.Spawn
+	if spawn == nil {
+		spawn = startChild
+	}
+	if err := spawn(cmd); err != nil {
 		return fmt.Errorf("start %s: %w", n.Bin, err)
 	}
 	done := make(chan struct{})
@@ -121,6 +127,8 @@ func (n *Node) WaitExit(d time.Duration) (code int, exited bool) {
 // Signal sends a signal to a process that runs, and waits for nothing.
 func (n *Node) Signal(s syscall.Signal) {
 	if n.Alive() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
 		n.cmd.Process.Signal(s)
 	}
 }

@@ -46,6 +46,7 @@ import (
 	"rusd/e2e/judge/top"
 	"rusd/e2e/judge/upgrade"
 	v2 "rusd/e2e/judge/v2"
+	"rusd/e2e/judge/versus"
 	"rusd/e2e/judge/watch"
 	"rusd/e2e/judge/watchload"
 	"rusd/e2e/step"
@@ -94,6 +95,7 @@ var commands = []harness.Command{
 	top.Command,
 	upgrade.Command,
 	v2.Command,
+	versus.Command,
 	watch.Command,
 	watchload.Command,
 }

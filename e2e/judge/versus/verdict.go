@@ -1,0 +1,104 @@
+package versus
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+const (
+	// runsToConfirm is the number of runs in a row in which rusd must be clearly worse in the same count. A busy machine
+	// and Raft's random timeouts can make either server lose one run.
+	runsToConfirm = 3
+	// toleratedRatio is the factor by which rusd's count may exceed etcd's, before the margin is added.
+	toleratedRatio = 1.5
+)
+
+// margin is the difference in a count that chance explains.
+func margin(c count, s schedule) float64 {
+	// An election begins at a random time, within a span of one election timeout. The second is for a busy machine.
+	electionJitter := s.electionTimeout + time.Second
+	switch c {
+	case longestWriteGap, longestSilence:
+		return electionJitter.Seconds()
+	case failedCalls:
+		// The puts and reads of one second, which may be in flight when a member fails.
+		return float64(2 * time.Second / callInterval)
+	case lateLeases:
+		return float64(electionJitter / leaseInterval)
+	case staleBackups, failedBackups:
+		return float64(electionJitter / backupInterval)
+	case lostSessions:
+		// The session at the member that fails.
+		return 1
+	default:
+		return 0
+	}
+}
+
+// isComparable reports whether rusd is meant to match etcd in a count. The exceptions are differences in COMPAT.md, in
+// which etcd stays available by giving wrong results.
+func isComparable(c count, s schedule) bool {
+	switch {
+	case s.has(deletesFiles) && !s.sparesQuorum():
+		// etcd goes on acknowledging writes into deleted files.
+		return false
+	case s.has(corruptsFiles) && s.members == 1:
+		// etcd puts the corrupt page into its backups.
+		return c != failedBackups
+	default:
+		return true
+	}
+}
+
+// run is one schedule, played on both servers at the same time.
+type run struct{ etcd, rusd outcome }
+
+func (r run) aborted() bool { return r.etcd.Aborted != "" || r.rusd.Aborted != "" }
+
+// worseCounts returns the counts in which rusd is clearly worse than etcd.
+func (r run) worseCounts(s schedule) (worse []count) {
+	for _, c := range availabilityCounts {
+		if isComparable(c, s) && r.rusd.Counts[c] > toleratedRatio*r.etcd.Counts[c]+margin(c, s) {
+			worse = append(worse, c)
+		}
+	}
+	return worse
+}
+
+// judge returns the reasons why rusd fails a schedule, given its runs so far, or that it takes another run to tell.
+// One wrong result is enough. A run that was aborted does not count, unless runsToConfirm were.
+func judge(s schedule, runs []run) (failures []string, needsRun bool) {
+	if len(runs) == 0 {
+		return nil, true
+	}
+	last := runs[len(runs)-1]
+	for _, c := range wrongResultCounts {
+		if wrong := last.rusd.Counts[c]; wrong > 0 {
+			failures = append(failures, fmt.Sprintf("%s: %.0f (etcd %.0f): %s", c, wrong, last.etcd.Counts[c], last.rusd.Examples[c]))
+		}
+	}
+	if len(failures) > 0 {
+		return failures, false
+	}
+	complete := slices.DeleteFunc(slices.Clone(runs), run.aborted)
+	if len(runs)-len(complete) >= runsToConfirm {
+		return []string{fmt.Sprintf("Not played to its end: etcd %q, rusd %q", last.etcd.Aborted, last.rusd.Aborted)}, false
+	}
+	suspects := slices.Clone(availabilityCounts)
+	for _, r := range complete {
+		worse := r.worseCounts(s)
+		suspects = slices.DeleteFunc(suspects, func(c count) bool { return !slices.Contains(worse, c) })
+	}
+	if len(complete) < runsToConfirm {
+		return nil, len(suspects) > 0
+	}
+	for _, c := range suspects {
+		failure := string(c) + ": etcd / rusd"
+		for _, r := range complete {
+			failure += ", " + versusCell(c, r.etcd.Counts, r.rusd.Counts)
+		}
+		failures = append(failures, failure)
+	}
+	return failures, false
+}
