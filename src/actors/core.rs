@@ -166,7 +166,6 @@ impl Core {
     }
 
     async fn propose_encoded(&self, id: u64, data: Vec<u8>) -> Result<Reply> {
-        self.shared.require_store()?;
         self.shared.require_active()?;
         let started = self.clock.now();
         // Raft takes no proposal in as long as there is no leader.
@@ -207,8 +206,8 @@ impl Core {
     /// Whether this member may answer for leases: it leads, which it makes sure of if it may have
     /// been asleep, and has applied what is committed. `NotLeader` if the leader is to be asked.
     async fn leads(&self) -> Result<()> {
-        // Without a store it is about to hand over.
-        if !self.shared.standing().is_leader || self.shared.require_store().is_err() {
+        // A leader that cannot serve is about to transfer its leadership.
+        if !self.shared.standing().is_leader || self.shared.require_active().is_err() {
             return Err(Error::NotLeader);
         }
         if self.shared.leads_alone() {

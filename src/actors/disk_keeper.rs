@@ -1,27 +1,39 @@
 //! DiskKeeper: watches the free space of this member's disk, exchanges that state with its peers,
-//! and publishes what follows from it (`cluster/space.rs`). It has a thread of its own, since a
-//! disk may keep it waiting.
+//! and publishes what follows from it (`cluster/space.rs`). It also notices WAL segments that are
+//! deleted under the member. It has a thread of its own, since a disk may keep it waiting.
+//!
+//! Space runs out in two steps. While it is low, the member gives up its surplus, which is what an
+//! etcd would not keep (`surplus.rs`). Only then does the disk count as full.
 //!
 //! DEVIATION: etcd exits when its disk is full.
+
+mod surplus;
+
+pub(crate) use surplus::MemberFiles;
 
 use crate::actors::messages::ToDiskKeeper;
 use crate::actors::published::Published;
 use crate::actors::rt::{Handles, Life, Restartable};
 use rusd_base::clock::Clock;
 use rusd_base::ids::MemberId;
+use rusd_base::pinned_path;
+use rusd_cluster::lifecycle::Event;
 use rusd_cluster::space::{DiskState, DiskStatus};
 use rusd_obs::metrics::metrics;
 use rusd_rafthttp::Transport;
 use rusd_rafthttp::disk_notice::DiskNotifier;
 use rusd_storage::space::{self, RESERVE_MARGINS, RESUME_MARGINS};
-use rusd_storage::wal::Spare;
+use rusd_storage::wal::{MissingSegment, Spare};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use surplus::Surplus;
 
 /// Between two checks: too short for half of a WAL segment to be written.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Between two checks that the WAL's segments are still there.
+const SEGMENT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a full member repeats its notice, and how long its peers believe one.
 const NOTICE_INTERVAL: Duration = Duration::from_millis(500);
 const NOTICE_LIFETIME: Duration = Duration::from_secs(3);
@@ -31,6 +43,9 @@ const PEER_CONNECT_TIME: Duration = Duration::from_secs(2);
 /// How long a snapshot that did not fit keeps the disk counted as full. After that the leader may
 /// try again, since its store may have shrunk.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(60);
+/// How long a disk without its reserve does not count as full while surplus is being deleted. The
+/// WAL's preallocated space takes the writes meanwhile.
+const SURPLUS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// What DiskKeeper works with.
 #[derive(Clone)]
@@ -55,6 +70,9 @@ pub struct DiskKeeper {
     full_peers: BTreeMap<MemberId, Instant>,
     /// Bytes of a leader's snapshot that did not fit, and when.
     rejected_snapshot: Option<(u64, Instant)>,
+    surplus: Option<Surplus>,
+    /// Since when the disk has had less than its reserve.
+    short_since: Option<Instant>,
 }
 
 impl DiskKeeper {
@@ -66,15 +84,44 @@ impl DiskKeeper {
             notified_at: None,
             full_peers: BTreeMap::new(),
             rejected_snapshot: None,
+            surplus: None,
+            short_since: None,
             deps,
         }
+    }
+
+    /// Has it look after these files too.
+    pub(crate) fn with_files(self, files: MemberFiles) -> DiskKeeper {
+        DiskKeeper { surplus: Some(Surplus::new(files)), ..self }
+    }
+
+    fn check_segments(&mut self, life: &mut Life<'_, Self>) {
+        let (Some(surplus), shared) = (&self.surplus, &self.deps.shared) else { return };
+        match surplus.files().wal.find_missing() {
+            None => shared.publish_wal_intact_from(None),
+            Some(MissingSegment { path, intact_from: None }) => {
+                let path = path.to_string_lossy();
+                let path = pinned_path::resolve(&path);
+                return shared.fail(format!(
+                    "{path} was deleted or replaced while the member was writing to it, so a \
+                     restart would not find further writes"
+                ));
+            }
+            Some(MissingSegment { path, intact_from }) => {
+                if shared.wal_intact_from() != intact_from {
+                    let path = path.display();
+                    tracing::warn!(%path, "a WAL segment was deleted: taking a snapshot after it");
+                }
+                shared.publish_wal_intact_from(intact_from);
+            }
+        }
+        life.later(SEGMENT_CHECK_INTERVAL, |keeper, life| keeper.check_segments(life));
     }
 
     fn check(&mut self, life: &mut Life<'_, Self>) {
         let (now, was_full) = (self.deps.clock.now(), self.deps.shared.is_disk_full());
         self.own = self.measure(now, was_full);
         let is_full = self.own != DiskState::HasSpace;
-        self.deps.shared.publish_disk_full(is_full);
         metrics().disk_full.set(is_full.into());
         if is_full && !was_full {
             tracing::error!(dir = %self.deps.dir.display(), "no space left on device");
@@ -94,15 +141,19 @@ impl DiskKeeper {
         self.rejected_snapshot.take_if(|(_, at)| now - *at >= SNAPSHOT_RETRY);
         let snapshot_bytes = self.rejected_snapshot.map_or(0, |(bytes, _)| bytes);
         let margins = if was_full { RESUME_MARGINS } else { RESERVE_MARGINS };
+        let is_freeing = self.surplus.as_mut().is_some_and(|surplus| {
+            surplus.check(now, (&self.deps.dir, snapshot_bytes), &self.deps.shared)
+        });
         let wal_has_space = self.deps.spare.prepare();
         if !wal_has_space && self.deps.spare.is_exhausted() {
             return DiskState::Exhausted;
         }
-        if !wal_has_space || !space::has_room(&self.deps.dir, snapshot_bytes, margins) {
-            return DiskState::Full;
+        if wal_has_space && space::has_room(&self.deps.dir, snapshot_bytes, margins) {
+            (self.rejected_snapshot, self.short_since) = (None, None);
+            return DiskState::HasSpace;
         }
-        self.rejected_snapshot = None;
-        DiskState::HasSpace
+        let has_waited = now - *self.short_since.get_or_insert(now) >= SURPLUS_WAIT_MAX;
+        if is_freeing && !was_full && !has_waited { DiskState::HasSpace } else { DiskState::Full }
     }
 
     fn publish(&mut self, now: Instant) {
@@ -120,20 +171,16 @@ impl DiskKeeper {
                 (Some(_), _) => DiskState::HasSpace,
             }
         });
-        let before = Arc::clone(&shared.disk());
+        let (before, quorum) = (Arc::clone(&shared.disk()), status.quorum());
         if status != *before {
             log_change(&before, &status);
             shared.publish_disk(status);
         }
+        shared.report(Event::Disk(self.own, quorum));
     }
 }
 
 fn log_change(before: &DiskStatus, after: &DiskStatus) {
-    match (before.is_standby, after.is_standby) {
-        (false, true) => tracing::warn!("the disk is full: taking no part in Raft for now"),
-        (true, false) => tracing::info!("taking part in Raft again"),
-        _ => {}
-    }
     match (before.needed.first(), after.needed.first()) {
         (None, Some(id)) => tracing::error!(
             "full-member-id" = %id,
@@ -149,6 +196,7 @@ impl Restartable for DiskKeeper {
 
     fn started(&mut self, life: &mut Life<'_, Self>) {
         self.check(life);
+        self.check_segments(life);
     }
 }
 

@@ -2,13 +2,15 @@
 
 use crate::actors::ids::Ids;
 use crate::actors::inbox::{Ask, Inbox};
+use crate::actors::lifecycle::PublishedLifecycle;
 use crate::actors::messages::Waiter;
 use arc_swap::{ArcSwap, Guard};
 use prost::Message as _;
 use rusd_base::error::{Error, Result};
 use rusd_base::ids::{ClusterId, MemberId};
+use rusd_cluster::lifecycle::{CallKind, Event, State};
 use rusd_cluster::members::Members;
-use rusd_cluster::space::DiskStatus;
+use rusd_cluster::space::{DiskState, DiskStatus};
 use rusd_pb::etcdserverpb as rpc;
 use rusd_raft::driver::Standing;
 use rusd_raft::node::Proposal;
@@ -57,10 +59,14 @@ pub struct Published {
     log_bytes: AtomicU64,
     /// The same when the newest checkpoint that is whole was begun.
     checkpointed_bytes: AtomicU64,
-    is_disk_full: AtomicBool,
+    lifecycle: PublishedLifecycle,
     disk: ArcSwap<DiskStatus>,
-    /// `disk.is_standby`, for those who wait for it.
-    standby: watch::Sender<bool>,
+    /// The disk cannot afford files that an etcd would not keep.
+    is_space_low: AtomicBool,
+    /// A WAL segment before this index was deleted by another program; 0: none.
+    wal_intact_from: AtomicU64,
+    /// Why the member must stop although nobody told it to.
+    failure: watch::Sender<Option<String>>,
     /// See `actors::auth::shared`.
     pub(super) auth: OnceLock<AuthReader>,
     pub(super) auth_changes: watch::Sender<u64>,
@@ -69,9 +75,7 @@ pub struct Published {
     /// Changes with each snapshot of a leader's that is installed.
     installs: watch::Sender<()>,
     /// Why the store was given up, until another is in its place.
-    given_up: watch::Sender<Option<String>>,
-    /// Whether there is no such reason: each call looks.
-    has_store: AtomicBool,
+    given_up: ArcSwap<Option<String>>,
     /// Where proposals and read-index requests go.
     pub inbox: Inbox,
 }
@@ -111,15 +115,16 @@ impl Published {
             commit_durable: AtomicU64::new(applied),
             log_bytes: AtomicU64::new(0),
             checkpointed_bytes: AtomicU64::new(0),
-            is_disk_full: AtomicBool::new(false),
+            lifecycle: PublishedLifecycle::new(),
             disk: ArcSwap::default(),
-            standby: watch::Sender::default(),
+            is_space_low: AtomicBool::new(false),
+            wal_intact_from: AtomicU64::new(0),
+            failure: watch::Sender::default(),
             auth: OnceLock::new(),
             auth_changes: watch::Sender::default(),
             removed: watch::Sender::default(),
             installs: watch::Sender::default(),
-            given_up: watch::Sender::default(),
-            has_store: AtomicBool::new(true),
+            given_up: ArcSwap::default(),
             inbox,
         }
     }
@@ -172,34 +177,49 @@ impl Published {
         self.promotion.notified().await;
     }
 
-    /// `Unhealthy` while the store is given up: it must not be read, and clients try another
-    /// member.
+    /// The member's state, and what it may do in it.
+    pub(crate) fn lifecycle(&self) -> &PublishedLifecycle {
+        &self.lifecycle
+    }
+
+    /// Reports a change of a fact that the caller owns.
+    pub(crate) fn report(&self, event: Event) {
+        if self.lifecycle.report(event) {
+            // Calls that wait for an index may have to give up.
+            self.applied.send_modify(|_| {});
+        }
+    }
+
+    /// Why the member serves no clients, for an operator: one text for each fault.
+    pub(crate) fn faults(&self) -> Vec<String> {
+        let explain = |state: State| match (state, self.given_up()) {
+            (State::Repairing, Some(reason)) => format!("{}: {reason}", state.description()),
+            _ => state.description().to_owned(),
+        };
+        self.lifecycle.get().faults().map(explain).collect()
+    }
+
+    /// `Unhealthy` while the store must not be read.
     pub fn require_store(&self) -> Result<()> {
-        if self.has_store.load(Ordering::Acquire) { Ok(()) } else { Err(Error::Unhealthy) }
+        self.lifecycle.require(CallKind::Local)
+    }
+
+    /// `Unhealthy` while the member does not follow the log, so that clients try another.
+    pub fn require_active(&self) -> Result<()> {
+        self.lifecycle.require(CallKind::Replicated)
     }
 
     /// Why the store is given up, if it is.
     pub fn given_up(&self) -> Option<String> {
-        self.given_up.borrow().clone()
+        self.given_up.load().as_ref().clone()
     }
 
     /// StoreActor only, and once before it is there. IMPORTANT: before an index is published that
     /// the store lacks.
     pub fn publish_given_up(&self, reason: Option<String>) {
-        self.has_store.store(reason.is_none(), Ordering::Release);
-        self.given_up.send_replace(reason);
-    }
-
-    /// Returns once the store is given up.
-    pub async fn store_lost(&self) {
-        // The sender lives as long as this.
-        let _ = self.given_up.subscribe().wait_for(Option::is_some).await;
-    }
-
-    /// Returns once there is a store.
-    pub async fn store_present(&self) {
-        // As above.
-        let _ = self.given_up.subscribe().wait_for(Option::is_none).await;
+        let event = if reason.is_some() { Event::StoreLost } else { Event::StoreReplaced };
+        self.given_up.store(Arc::new(reason));
+        self.report(event);
     }
 
     /// A leader's snapshot is installed. Nobody answers the proposals that it covers.
@@ -213,17 +233,18 @@ impl Published {
         let _ = self.installs.subscribe().changed().await;
     }
 
-    /// Returns once the entry at `index` is applied; an error if the store has not taken it.
+    /// Returns once the entry at `index` is applied. Fails if the store has not taken it, or if the
+    /// member stops following the log before.
     pub async fn wait_applied(&self, index: u64) -> Result<()> {
         if self.applied_index() >= index {
             return self.require_store();
         }
         let mut applied = self.applied.subscribe();
-        applied
-            .wait_for(|applied| *applied >= index)
-            .await
-            .map(|_| ())
-            .map_err(|_| Error::Stopped)?;
+        let is_over = |applied: &u64| *applied >= index || self.require_active().is_err();
+        let reached = *applied.wait_for(is_over).await.map_err(|_| Error::Stopped)?;
+        if reached < index {
+            return Err(Error::Unhealthy);
+        }
         self.require_store()
     }
 
@@ -314,35 +335,50 @@ impl Published {
 
     /// Whether this member's disk has too little room for puts.
     pub fn is_disk_full(&self) -> bool {
-        self.is_disk_full.load(Ordering::Relaxed)
+        self.lifecycle.get().is(State::OutOfSpace)
     }
 
-    /// DiskKeeper only.
-    pub fn publish_disk_full(&self, is_full: bool) {
-        self.is_disk_full.store(is_full, Ordering::Relaxed);
-    }
-
-    /// What full disks mean for this member now.
+    /// What full disks mean for the cluster now.
     pub fn disk(&self) -> Guard<Arc<DiskStatus>> {
         self.disk.load()
     }
 
     /// DiskKeeper only.
     pub fn publish_disk(&self, status: DiskStatus) {
-        let is_standby = status.is_standby;
         self.disk.store(Arc::new(status));
-        self.standby.send_if_modified(|was| std::mem::replace(was, is_standby) != is_standby);
     }
 
-    /// `Unhealthy` while this member is in standby, so that clients try another.
-    pub fn require_active(&self) -> Result<()> {
-        if self.disk().is_standby { Err(Error::Unhealthy) } else { Ok(()) }
+    /// Whether everything is to be given up that an etcd would not keep on the disk.
+    pub(super) fn is_space_low(&self) -> bool {
+        self.is_space_low.load(Ordering::Relaxed)
     }
 
-    /// Returns once this member is in standby.
-    pub async fn standby(&self) {
-        // The sender lives as long as this.
-        let _ = self.standby.subscribe().wait_for(|is_standby| *is_standby).await;
+    /// DiskKeeper only.
+    pub(super) fn publish_space_low(&self, is_low: bool) {
+        self.is_space_low.store(is_low, Ordering::Relaxed);
+    }
+
+    /// The index from which the WAL is on the disk without a gap, if a segment is missing. A start
+    /// would need a snapshot at or after it.
+    pub(super) fn wal_intact_from(&self) -> Option<u64> {
+        Some(self.wal_intact_from.load(Ordering::Relaxed)).filter(|index| *index > 0)
+    }
+
+    /// DiskKeeper only.
+    pub(super) fn publish_wal_intact_from(&self, index: Option<u64>) {
+        self.wal_intact_from.store(index.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    /// Has the member stop in order, writing what it still can, and then exit with this error.
+    pub(super) fn fail(&self, reason: String) {
+        self.failure.send_modify(|first| *first = first.take().or(Some(reason)));
+    }
+
+    /// Returns the reason once [`Published::fail`] was called.
+    pub(crate) async fn failure(&self) -> String {
+        let mut failure = self.failure.subscribe();
+        let reason = failure.wait_for(Option::is_some).await;
+        reason.ok().and_then(|reason| reason.clone()).unwrap_or_default()
     }
 
     /// The version that the cluster is under way down to.
@@ -481,6 +517,29 @@ impl Published {
         let id = self.ids.next();
         request.header.get_or_insert_with(Default::default).id = id;
         (id, request.encode_to_vec().into())
+    }
+}
+
+/// From before the lifecycle. Only programs that link the crate call these.
+#[doc(hidden)]
+impl Published {
+    pub async fn store_lost(&self) {
+        self.lifecycle.stops_serving(CallKind::Local).await;
+    }
+
+    pub async fn store_present(&self) {
+        self.lifecycle.wait_for(|lifecycle| !lifecycle.is(State::Repairing)).await;
+    }
+
+    pub async fn standby(&self) {
+        self.lifecycle
+            .wait_for(|lifecycle| lifecycle.faults().any(|s| s == State::OutOfSpace))
+            .await;
+    }
+
+    pub fn publish_disk_full(&self, is_full: bool) {
+        let disk = if is_full { DiskState::Full } else { DiskState::HasSpace };
+        self.report(Event::Disk(disk, self.disk().quorum()));
     }
 }
 

@@ -20,12 +20,14 @@ use rusd_base::clock::Clock;
 use rusd_base::error::{Error, Result};
 use rusd_base::failpoint;
 use rusd_base::limits;
+use rusd_cluster::lifecycle::Event;
 use rusd_obs::log::known;
 use rusd_obs::metrics::metrics;
 use rusd_raft::driver::{Driver, Standing};
-use rusd_raft::node::{Deed, Gone, Proposal, RaftNode};
+use rusd_raft::node::{Acknowledged, Deed, Gone, Proposal, RaftNode};
 use rusd_rafthttp::Transport;
 use rusd_state::replica::AppliedChange;
+use rusd_storage::markers::LostEntryMarker;
 use rusd_storage::wal::{Trimmer, Wal, WalReader};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -100,6 +102,11 @@ pub struct RaftActor {
     log: LogWriter,
     trimmer: Trimmer,
     kept: snapshots::Kept,
+    /// Index of the snapshot that the member started from.
+    recovered_snapshot: u64,
+    loss_marker: Option<LostEntryMarker>,
+    /// What that marker says, or is about to.
+    recorded_loss: Option<Acknowledged>,
     /// Until then what is saved is written by this actor.
     saves_here: Option<Instant>,
     /// A timer is armed that takes up what waits in the inbox.
@@ -114,9 +121,14 @@ impl RaftActor {
     /// Takes over the recovered driver and its log. Start it in an Arbiter of its own.
     pub fn new(parts: Parts, driver: Driver<WalReader>, wal: Wal) -> RaftActor {
         let now = parts.clock.now();
+        let election_ticks = u32::try_from(driver.election_ticks()).unwrap_or(u32::MAX);
+        let election_timeout = parts.tick_interval * election_ticks;
         let gone = Gone { proposer: Waiter::is_closed, reader: Reader::is_closed };
         RaftActor {
-            node: RaftNode::new(driver, gone, now),
+            node: RaftNode::new(driver, gone, now).with_election_timeout(election_timeout),
+            recovered_snapshot: 0,
+            loss_marker: None,
+            recorded_loss: None,
             trimmer: wal.trimmer(),
             kept: snapshots::Kept::default(),
             log: LogWriter::new(wal, parts.clock.clone()),
@@ -127,6 +139,21 @@ impl RaftActor {
             last_sweep: now,
             parts,
         }
+    }
+
+    /// Takes over what the data directory has beside the log: the index of its newest snapshot, and
+    /// the marker of a lost entry.
+    pub(crate) fn recovered(mut self, snapshot_index: u64, marker: LostEntryMarker) -> RaftActor {
+        self.recorded_loss = marker.read();
+        if let Some(entry) = self.recorded_loss {
+            tracing::warn!(
+                "acknowledged-index" = entry.index,
+                "the Raft log has lost entries: not voting until a leader has sent them again"
+            );
+            self.node.resume_lost_entry(entry);
+            self.parts.shared.report(Event::Log(self.node.log_health()));
+        }
+        RaftActor { recovered_snapshot: snapshot_index, loss_marker: Some(marker), ..self }
     }
 
     fn take(&mut self, told: ToRaft, ctx: &mut Context<Self>) {
@@ -144,6 +171,9 @@ impl RaftActor {
                     true => self.node.step(message),
                     false => Ok(()),
                 };
+                if stepped.is_err() {
+                    self.report_log_health();
+                }
                 let _ = done.send(stepped.map_err(|refused| refused.to_string()));
             }
             ToRaft::Unreachable(id) => self.node.driver.report_unreachable(id),
@@ -227,17 +257,35 @@ impl RaftActor {
         }
         self.last_tick = due;
         self.parts.shared.publish_tick(now);
-        match &**self.parts.shared.disk() {
-            disk if disk.is_standby => self.node.stand_by(&disk.successors),
-            _ => self.node.resume(),
-        }
+        let shared = &self.parts.shared;
+        self.node.follow_lifecycle(shared.lifecycle().get(), &shared.disk().successors);
         if self.with_node(|node, outside| node.tick(now, outside)) {
             metrics().slow_read_indexes.inc();
         }
-        if now.duration_since(self.last_sweep) >= SWEEP_INTERVAL {
+        self.report_log_health();
+        let is_sweep_due = now.duration_since(self.last_sweep) >= SWEEP_INTERVAL;
+        if is_sweep_due {
             self.last_sweep = now;
             self.node.sweep();
+        }
+        if is_sweep_due || self.parts.shared.is_space_low() {
             self.release_surplus(now);
+        }
+    }
+
+    /// Publishes what the node has found out about its log, and records a lost entry on the disk.
+    fn report_log_health(&mut self) {
+        self.parts.shared.report(Event::Log(self.node.log_health()));
+        let entry = self.node.lost_entry();
+        if std::mem::replace(&mut self.recorded_loss, entry) != entry
+            && let Some(marker) = self.loss_marker.clone()
+        {
+            self.log.run(move |_| {
+                if let Err(error) = marker.set(entry) {
+                    tracing::error!(%error, "cannot record whether the log has lost entries");
+                }
+                Ok(())
+            });
         }
     }
 

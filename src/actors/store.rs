@@ -15,6 +15,7 @@ use crate::actors::alarm_log;
 use crate::actors::auth::Provider;
 use crate::actors::checkpointer::{Replacement, Trigger};
 use crate::actors::feed::Feed;
+use crate::actors::history_guard::HistoryGuard;
 use crate::actors::lease_expiries::AppliedRevoke;
 use crate::actors::member_log;
 use crate::actors::messages::{ToLeaseKeeper, ToRaft, ToStore, Waiter};
@@ -45,6 +46,7 @@ use rusd_storage::engine;
 use rusd_storage::image::StoreImage;
 use rusd_storage::markers::{Outvoted, UnverifiedMarker};
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -108,6 +110,7 @@ pub struct StoreActor {
     /// Members that were asked what entries have done there, and have yet to answer.
     asking: BTreeSet<MemberId>,
     healing: Healing,
+    history: Option<(Arc<HistoryGuard>, PathBuf)>,
     verification: Option<Verification>,
 }
 
@@ -141,7 +144,19 @@ impl StoreActor {
             snapshots,
             asking: BTreeSet::new(),
             healing: Healing::default(),
+            history: None,
         }
+    }
+
+    /// Has repairs compare the donor's history, and mark the stores in `member_dir` that they make
+    /// redundant.
+    pub(crate) fn guarding_history(
+        mut self,
+        guard: Arc<HistoryGuard>,
+        member_dir: PathBuf,
+    ) -> Self {
+        self.history = Some((guard, member_dir));
+        self
     }
 
     fn take(&mut self, told: StoreWork<Waiter>, ctx: &mut Context<Self>) {
@@ -301,6 +316,9 @@ impl StoreActor {
         let index = self.replica.applied_index();
         let (log_bytes, now) = (self.shared.log_bytes(), self.pace.clock.now());
         let trigger = &mut self.snapshots.trigger;
+        if self.shared.wal_intact_from().is_some_and(|intact_from| trigger.index() < intact_from) {
+            trigger.insist();
+        }
         // The log keeps what a store lacks that is on its way.
         let is_leaving = self.replica.is_installing() || self.healing.is_under_way();
         if is_leaving || !trigger.is_due(index, log_bytes, now) {

@@ -15,6 +15,7 @@ use rpc::range_request::{SortOrder, SortTarget};
 use rpc::request_op::Request as Op;
 use rpc::response_op::Response as Answer;
 use rusd_base::error::Error;
+use rusd_cluster::lifecycle::CallKind;
 use rusd_mvcc::watch::Spec;
 use rusd_pb::etcdserverpb as rpc;
 use rusd_pb::mvccpb::KeyValue;
@@ -191,7 +192,9 @@ impl Caller {
             let notice = match self.edge.node.core() {
                 Some(core) => tokio::select! {
                     notice = watching.next() => notice,
-                    () = core.shared.standby() => return Err(Error::Unhealthy.into()),
+                    () = core.shared.lifecycle().stops_serving(CallKind::Replicated) => {
+                        return Err(Error::Unhealthy.into());
+                    }
                 },
                 None => watching.next().await,
             };

@@ -2,6 +2,7 @@
 
 use super::activity::{Activity, CallRecord};
 use super::admission::Permit;
+use super::availability::{self, CLIENT_API_VERSION};
 use super::edge::Edge;
 use super::messages::{Interrupt, Received, Sent};
 use super::observer::{Call, Observer};
@@ -11,6 +12,7 @@ use crate::actors::handle::NodeHandle;
 use http::{HeaderMap, HeaderName, Request, Response};
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::error::{Error, Result};
+use rusd_cluster::lifecycle::CallKind;
 use rusd_pb::methods::{self, Kind, Lookup, Method};
 use std::future::Future;
 use std::sync::Arc;
@@ -21,8 +23,6 @@ use tonic::body::Body;
 
 /// Metadata with which a client asks for an error when its member has no leader.
 static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
-/// Metadata with the client's version, for counting only.
-static CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 /// Election timeouts without a leader after which streams that require one end (etcd v3.5.17
 /// `v3rpc/interceptor.go` maxNoLeaderCnt).
 const NO_LEADER_ELECTIONS_MAX: u32 = 3;
@@ -70,8 +70,8 @@ where
         Err(refusal) => return *refusal,
     };
     let method = head.method;
-    if let Err(error) = check(edge, method, request.headers()) {
-        let status = Status::from(error);
+    let kind = availability::kind_of(method);
+    if let Err(status) = check(edge, method, kind, request.headers()) {
         edge.options.observer.refused(method, status.code());
         let (activity, peer) = (edge.options.activity.clone(), request.extensions().get());
         let record = CallRecord::new(activity, method, peer, SystemClock.now());
@@ -87,13 +87,7 @@ where
         && let Some(core) = edge.node.core()
     {
         let shared = core.shared.clone();
-        interrupts.push(Box::pin(async move {
-            tokio::select! {
-                () = shared.store_lost() => {}
-                () = shared.standby(), if follows_the_log(method) => {}
-            }
-            Status::from(Error::Unhealthy)
-        }));
+        interrupts.push(Box::pin(async move { availability::interrupt(&shared, kind).await }));
     }
     head.trace = edge.options.tracer.as_ref().map(|tracer| tracer.coming(&request));
     head.activity = Some(&edge.options.activity).filter(|it| it.records_calls()).cloned();
@@ -148,35 +142,26 @@ fn refused(status: Status) -> Response<Sent> {
 
 /// The checks of etcd's interceptors. A learner also refuses a linearizable Range, which only its
 /// service can tell from a serializable one.
-fn check(edge: &Edge, method: &Method, headers: &HeaderMap) -> Result<()> {
+fn check(
+    edge: &Edge,
+    method: &Method,
+    kind: CallKind,
+    headers: &HeaderMap,
+) -> std::result::Result<(), Status> {
     let raft = edge.node.raft_status();
     if raft.is_learner && !served_by_learner(method) {
-        return Err(Error::NotSupportedForLearner);
+        return Err(Error::NotSupportedForLearner.into());
     }
-    // DEVIATION: a member that has given up its store only tells how it is.
-    if let Some(Err(error)) = edge.node.core().map(|core| core.shared.require_store())
-        && !matches!(method.name, "Status" | "Stats")
-    {
-        return Err(error);
-    }
-    if follows_the_log(method)
-        && let Some(core) = edge.node.core()
-    {
-        core.shared.require_active()?;
+    if let Some(core) = edge.node.core() {
+        availability::admit(core.shared.lifecycle().get(), kind, headers)?;
     }
     let version = headers.get(&CLIENT_API_VERSION).and_then(|value| value.to_str().ok());
     let kind = if method.kind == Kind::Unary { "unary" } else { "stream" };
     edge.options.observer.client_request(kind, version.unwrap_or("unknown"));
     if requires_leader(headers) && raft.leader.0 == 0 {
-        return Err(Error::NoLeader);
+        return Err(Error::NoLeader.into());
     }
     Ok(())
-}
-
-/// Whether a call would wait, or go silent, on a member in standby. Writes and linearizable reads
-/// fail there by themselves.
-fn follows_the_log(method: &Method) -> bool {
-    matches!(method.service, "etcdserverpb.Watch" | "etcdserverpb.Lease" | "v3electionpb.Election")
 }
 
 fn served_by_learner(method: &Method) -> bool {

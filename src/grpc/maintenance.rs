@@ -71,11 +71,7 @@ impl rpc::maintenance_server::Maintenance for Service {
             errors.push(Error::NoLeader.text().to_owned());
         }
         errors.extend(self.0.node.alarms().iter().map(alarm_text));
-        let given_up = self.0.node.core().and_then(|core| core.shared.given_up());
-        errors.extend(given_up.map(|reason| format!("the store is being exchanged: {reason}")));
-        if self.0.node.core().is_some_and(|core| core.shared.disk().is_standby) {
-            errors.push("no space left on device: the member takes no part in Raft".to_owned());
-        }
+        errors.extend(self.0.node.core().into_iter().flat_map(|core| core.shared.faults()));
         Ok(Response::new(rpc::StatusResponse {
             header: self.0.header(),
             version: release::name().to_owned(),

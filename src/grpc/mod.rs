@@ -6,6 +6,7 @@ pub mod access;
 pub mod activity;
 pub mod admission;
 pub mod auth;
+mod availability;
 mod caller;
 pub mod calls;
 pub mod cluster;
@@ -49,6 +50,7 @@ use crate::actors::handle::NodeHandle;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use messages::Sent;
+use rusd_cluster::lifecycle::Lifecycle;
 use rusd_pb::rusdpb::stats_server::StatsServer;
 use rusd_pb::{
     etcdserverpb as rpc, health as healthpb, v3electionpb as electionpb, v3lockpb as lockpb,
@@ -158,5 +160,12 @@ impl Services {
 impl port::Calls for Services {
     async fn answer(&self, request: http::Request<Incoming>) -> http::Response<Sent> {
         self.call(request).await
+    }
+
+    async fn redirects(&self) {
+        match self.0.edge.node.core() {
+            Some(core) => core.shared.lifecycle().wait_for(Lifecycle::redirects_clients).await,
+            None => std::future::pending().await,
+        }
     }
 }

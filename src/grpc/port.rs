@@ -11,6 +11,10 @@ use rusd_transport::app::App;
 /// Answers the gRPC calls of a port.
 pub trait Calls: Clone + Send + Sync + 'static {
     fn answer(&self, request: Request<Incoming>) -> impl Future<Output = Response<Sent>> + Send;
+    /// See [`App::redirects`].
+    fn redirects(&self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
 }
 
 #[derive(Clone)]
@@ -33,5 +37,9 @@ impl<C: Calls> App for Port<C> {
 
     async fn page(&self, request: Request<Body>) -> Response<Body> {
         self.pages.page(request).await
+    }
+
+    fn redirects(&self) -> impl Future<Output = ()> + Send {
+        self.calls.redirects()
     }
 }

@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::http::{HeaderValue, Method, Response, StatusCode, Uri, header};
 use rusd_base::error::{Error, Result};
 use rusd_base::release;
+use rusd_cluster::lifecycle::{Lifecycle, State};
 use rusd_obs::metrics::metrics;
 use rusd_pb::etcdserverpb::{AlarmType, Request};
 use rusd_transport::response::{Answer, allow, failure, plain};
@@ -65,7 +66,15 @@ pub(crate) fn answer(reason: Option<String>) -> Response<Body> {
 }
 
 impl Health {
+    fn lifecycle(&self) -> Option<Lifecycle> {
+        self.node.core().map(|core| core.shared.lifecycle().get())
+    }
+
     async fn read(&self, serializable: bool) -> Result<()> {
+        // A restart would not help a member that waits for a store, so it counts as alive.
+        if serializable && self.lifecycle().is_some_and(|now| now.is(State::Repairing)) {
+            return Ok(());
+        }
         if !serializable {
             let wait = self.node.linearizable_read_notify();
             tokio::time::timeout(self.request_timeout, wait)
@@ -103,17 +112,23 @@ impl Health {
             tracing::warn!(alarm = reason, "serving /health false due to an alarm");
             return Some(reason.to_owned());
         }
-        let is_standby = self.node.core().is_some_and(|core| core.shared.disk().is_standby);
-        if is_standby && !excluded.iter().any(|name| name == AlarmType::Nospace.as_str_name()) {
+        let faults = self.lifecycle().into_iter().flat_map(Lifecycle::faults);
+        let (full, others): (Vec<_>, Vec<_>) =
+            faults.partition(|state| *state == State::OutOfSpace);
+        if !full.is_empty() && !excluded.iter().any(|name| name == AlarmType::Nospace.as_str_name())
+        {
             tracing::warn!("serving /health false; no space left on device");
             return Some("ALARM NOSPACE".to_owned());
+        }
+        if !serializable && let Some(state) = others.first() {
+            return Some(state.description().to_owned());
         }
         if !serializable && self.node.raft_status().leader.0 == 0 {
             tracing::warn!("serving /health false; no leader");
             return Some("RAFT NO LEADER".to_owned());
         }
-        // A liveness probe must pass in standby, where nothing goes through the log.
-        if self.v2 && !(is_standby && serializable) {
+        // A liveness probe must pass while nothing goes through the log.
+        if self.v2 && (!serializable || full.is_empty() && others.is_empty()) {
             let error = self.read_v2().await.err()?;
             tracing::warn!(%error, "serving /health false; QGET fails");
             return Some(format!("QGET ERROR:{error}"));
@@ -145,10 +160,12 @@ impl Health {
                 Err("not supported for learner".to_owned())
             }
             NON_LEARNER => Ok(()),
-            _ => {
-                let read = self.read(name != LINEARIZABLE).await;
-                read.map_err(|error| error.text().to_owned())
+            LINEARIZABLE => {
+                let read = self.read(false).await.map_err(|error| error.text());
+                let unready = self.lifecycle().and_then(Lifecycle::unready);
+                unready.map_or(read, |state| Err(state.description())).map_err(str::to_owned)
             }
+            _ => self.read(true).await.map_err(|error| error.text().to_owned()),
         }
     }
 

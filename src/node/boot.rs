@@ -49,6 +49,7 @@ use rusd_storage::datadir::DataDir;
 use rusd_storage::engine::Engine;
 use rusd_storage::import;
 use rusd_storage::initial_state::Beginning;
+use rusd_storage::markers::LostEntryMarker;
 use rusd_storage::snap::{self, Snap};
 use rusd_storage::wal::{self, Inspected, Metadata, Wal, WalError, WalReader};
 use std::path::Path;
@@ -154,6 +155,8 @@ fn recover(config: &Config, ask: &dyn Ask, given_up: Option<String>) -> Result<B
     if existed && config.force_new_cluster {
         wal = leave_alone(config, wal, &wal_dir, member, &mut recovery, &state.cluster)?;
         feed(&wal.reader(), &mut recovery, &mut state)?;
+        // Nobody is left whom the member has promised anything.
+        LostEntryMarker::of(dir.member()).set(None).map_err(|error| error.to_string())?;
     }
     let has_restored_version = adopt_restored_version(&mut state);
     state.machine.flush_position();

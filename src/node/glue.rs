@@ -13,6 +13,7 @@ use rusd_config::settings::V2Deprecation;
 use rusd_pb::raftpb::{Message, MessageType};
 use rusd_rafthttp::{self as rafthttp, RaftSink, StepError};
 use rusd_transport::tls::Connector;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -85,12 +86,20 @@ pub struct Sink {
     raft: OnceLock<Recipient<ToRaft>>,
     disk_keeper: OnceLock<Recipient<ToDiskKeeper>>,
     v2_deprecation: V2Deprecation,
+    /// Messages are dropped until the histories of the peers were compared.
+    is_open: AtomicBool,
 }
 
 impl Sink {
     /// Refuses messages until [`Sink::connect`].
     pub fn new(shared: Arc<Published>, v2_deprecation: V2Deprecation) -> Sink {
-        Sink { shared, raft: OnceLock::new(), disk_keeper: OnceLock::new(), v2_deprecation }
+        let (raft, disk_keeper, is_open) = Default::default();
+        Sink { shared, raft, disk_keeper, v2_deprecation, is_open }
+    }
+
+    /// From now on messages reach Raft.
+    pub fn open(&self) {
+        self.is_open.store(true, Ordering::Release);
     }
 
     /// Raft may take a snapshot only if the member can follow: a tree that cannot be read would be
@@ -121,9 +130,15 @@ impl RaftSink for Sink {
             Box::pin(std::future::ready(Err(StepError::Failed(why))))
         };
         let Some(raft) = self.raft.get() else { return refuse("raft has not started".to_owned()) };
-        if message.msg_type() == MessageType::MsgSnapshot
-            && let Err(error) = self.check_snapshot(&message)
-        {
+        let is_snapshot = message.msg_type() == MessageType::MsgSnapshot;
+        if !self.is_open.load(Ordering::Acquire) {
+            // The database of a snapshot is deleted only after a refusal.
+            return match is_snapshot {
+                true => refuse("raft has not started".to_owned()),
+                false => Box::pin(std::future::ready(Ok(()))),
+            };
+        }
+        if is_snapshot && let Err(error) = self.check_snapshot(&message) {
             return refuse(error);
         }
         let (done, answer) = oneshot::channel();

@@ -40,6 +40,7 @@ use crate::node::ending::Stop;
 use crate::node::start::Member;
 use futures_util::FutureExt as _;
 use rusd_base::threads;
+use rusd_cluster::lifecycle::{Event, Lifecycle};
 use rusd_config::settings::Config;
 use rusd_transport::tls::Connector;
 use std::sync::Arc;
@@ -96,24 +97,32 @@ async fn member(config: Config, stop: &Stop) -> Result<(), String> {
     serve::peers(&tls, listeners.peer, &member, &stopping);
     let pages = serve::Pages::new(&config, &tls, core, &member.reads);
     serve::metrics(&tls, listeners.metrics, &pages, &stopping);
+    member.join_peers().await;
     publish::spawn_monitors(core, &config, &connector, &stopping);
-    let mut published = std::pin::pin!(publish::publish(core, &config, &connector).fuse());
+    let publish = publish::publish(core, &config, &connector);
+    let publish = publish.map(|()| core.shared.report(Event::Published));
+    let mut published = std::pin::pin!(publish.fuse());
     tokio::select! {
         () = &mut published => {}
-        // It cannot publish itself until it has space, and must pass liveness probes meanwhile.
-        () = core.shared.standby() => {}
+        () = core.shared.lifecycle().wait_for(Lifecycle::serves_client_ports) => {}
         () = serve::removed(&core.shared) => return Ok(()),
+        failure = core.shared.failure() => return Err(failure),
     }
     let tracer = serve::clients(&config, &tls, listeners.clients, &member, &pages, stopping)?;
     stop.ready();
     let mut removed = std::pin::pin!(serve::removed(&core.shared));
-    let is_member = loop {
+    let (is_member, outcome) = loop {
         tokio::select! {
-            () = stop.asked() => break true,
-            () = &mut removed => break false,
+            () = stop.asked() => break (true, Ok(())),
+            () = &mut removed => break (false, Ok(())),
+            failure = core.shared.failure() => break (true, Err(failure)),
             () = &mut published => {}
         }
     };
+    if let Err(error) = &outcome {
+        tracing::error!(error, "stopping the member");
+    }
+    core.shared.report(Event::Stop);
     member.serving.send_replace(false);
     if is_member {
         core.hand_over_before_stop().await;
@@ -125,7 +134,7 @@ async fn member(config: Config, stop: &Stop) -> Result<(), String> {
     if let Some(log) = activity.audit_log() {
         log.flush();
     }
-    Ok(())
+    outcome
 }
 
 /// Recovers what the member had, on a thread that may block.

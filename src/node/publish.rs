@@ -9,6 +9,7 @@ use rusd_base::error::Result;
 use rusd_base::ids::MemberId;
 use rusd_base::release;
 use rusd_base::url::Url;
+use rusd_cluster::lifecycle::CallKind;
 use rusd_cluster::members::{Member, publish_request, version_request};
 use rusd_cluster::version::{self, Rule, Version};
 use rusd_config::settings::Config;
@@ -44,7 +45,7 @@ const PEER_LOOKS: usize = 100;
 pub async fn publish(core: &Core, config: &Config, connector: &Connector) {
     let urls: Vec<String> = config.advertise_client_urls.iter().map(ToString::to_string).collect();
     loop {
-        core.shared.store_present().await;
+        core.shared.lifecycle().wait_for(|now| now.rules().serves(CallKind::Replicated)).await;
         let announced = tokio::select! {
             announced = announce(core, &config.name, &urls) => announced,
             // It may have come within the snapshot, and would be waited for until its time is over.

@@ -18,7 +18,7 @@ use rusd_base::url::Url;
 use rusd_config::settings::{Config, MetricsDetail, TlsConfig};
 use rusd_obs::log::known;
 use rusd_pb::etcdserverpb as rpc;
-use rusd_rafthttp::{disk_notice, stores};
+use rusd_rafthttp::{disk_notice, log_sample, stores};
 use rusd_transport::app::App;
 use rusd_transport::connection_workers::EdgeThreads;
 use rusd_transport::http1::{Answers, Signal};
@@ -172,8 +172,10 @@ pub fn peers(
         let _ = keeper.try_send(ToDiskKeeper::Peer { id, is_full });
     });
     let pages = http::peer_router(core.clone(), hash);
-    let app =
-        core.transport.router().merge(pages).merge(stores).merge(disks).fallback(http::not_found);
+    let history = member.history.clone();
+    let samples = log_sample::router(core.transport.clone(), move |range| history.sample(range));
+    let own = stores.merge(disks).merge(samples);
+    let app = core.transport.router().merge(pages).merge(own).fallback(http::not_found);
     for (url, listener) in listeners {
         let options = ServeOptions {
             tls: url.is_tls().then(|| tls.peer.clone()).flatten(),

@@ -8,7 +8,8 @@ use crate::actors::compactor::Compactor;
 use crate::actors::core::{self, Core};
 use crate::actors::corruption::{self, Checker, Corruption};
 use crate::actors::defragment::Defragmenter;
-use crate::actors::disk_keeper::{DiskKeeper, DiskKeeperDeps};
+use crate::actors::disk_keeper::{DiskKeeper, DiskKeeperDeps, MemberFiles};
+use crate::actors::history_guard::HistoryGuard;
 use crate::actors::inbox::{Inbox, Outlet};
 use crate::actors::lease_keeper::{self, LeaseKeeper};
 use crate::actors::messages::{ToDiskKeeper, ToLeaseKeeper, ToRaft, ToStore};
@@ -43,7 +44,7 @@ use rusd_state::lease::LeaseReader;
 use rusd_state::lease::renewals::Renewals;
 use rusd_storage::engine::Current;
 use rusd_storage::image::{Image, StoreImage};
-use rusd_storage::markers::{Outvoted, UnverifiedMarker};
+use rusd_storage::markers::{LostEntryMarker, Outvoted, UnverifiedMarker};
 use rusd_storage::wal::{Spare, Wal, WalReader};
 use rusd_transport::tls::Connector;
 use std::path::PathBuf;
@@ -66,6 +67,8 @@ pub struct Member {
     pub stores: Arc<Stores>,
     pub checkpointing: checkpointer::Running,
     pub engine: Current,
+    pub history: Arc<HistoryGuard>,
+    sink: Arc<Sink>,
 }
 
 /// What every stage uses.
@@ -179,9 +182,13 @@ pub async fn start(
         outvoted: Outvoted::of(dir.member()),
         unverified: UnverifiedMarker::of(&dir.member()),
     };
+    let history = HistoryGuard::new(base.shared.clone(), wal.reader(), transport.clone());
+    let history = Arc::new(history);
     let (pace, store_shared) = (base.pace(), base.shared.clone());
+    let (guard, member_dir) = (history.clone(), dir.member());
     let store = StoreActor::start_in_arbiter(&rt::named_thread("store"), move |_| {
         StoreActor::new(state, store_shared, provider, pace, snapshots)
+            .guarding_history(guard, member_dir)
     });
     let store = store.recipient();
     let (admission, watch_hub) = base.admission_and_watch_hub(&store);
@@ -199,10 +206,17 @@ pub async fn start(
         clock: base.clock.clone(),
         tick_interval: base.tick_interval,
     };
-    let disk_keeper = base.disk_keeper(dir.snap(), wal.spare(), &transport);
+    let files = MemberFiles {
+        member_dir: dir.member(),
+        wal: wal.trimmer(),
+        segments_kept: parts.segments_kept,
+        reader: base.reader.clone(),
+    };
+    let disk_keeper = base.disk_keeper(dir.snap(), wal.spare(), &transport, files);
     sink.connect_disk_keeper(disk_keeper.clone());
     let entries = wal.reader();
-    let raft = raft(&raft_thread, parts, driver, wal, sink).await?;
+    let recovered = (booted.snapshot_index, LostEntryMarker::of(dir.member()));
+    let raft = raft(&raft_thread, parts, (driver, wal), recovered, sink.clone()).await?;
     let checkpointing = checkpointer::Parts {
         checkpoint: booted.checkpoint,
         engine: engine.clone(),
@@ -262,6 +276,8 @@ pub async fn start(
         stores,
         checkpointing,
         engine,
+        history,
+        sink,
     })
 }
 
@@ -293,8 +309,8 @@ fn publish(booted: &Booted) -> (Arc<Published>, Outlet) {
 async fn raft(
     thread: &ArbiterHandle,
     parts: Parts,
-    driver: Driver<WalReader>,
-    wal: Wal,
+    (driver, wal): (Driver<WalReader>, Wal),
+    (snapshot_index, marker): (u64, LostEntryMarker),
     sink: Arc<Sink>,
 ) -> Result<Recipient<ToRaft>, String> {
     let (address, addressed) = oneshot::channel();
@@ -305,7 +321,7 @@ async fn raft(
         parts.shared.inbox.connect(raft.clone());
         sink.connect(raft.clone());
         let _ = address.send(raft);
-        RaftActor::new(parts, driver, wal)
+        RaftActor::new(parts, driver, wal).recovered(snapshot_index, marker)
     });
     addressed.await.map_err(|_| "RaftActor did not start".to_owned())
 }
@@ -449,10 +465,11 @@ impl Base<'_> {
         dir: PathBuf,
         spare: Arc<Spare>,
         transport: &Transport,
+        files: MemberFiles,
     ) -> Recipient<ToDiskKeeper> {
         let (shared, clock) = (self.shared.clone(), self.clock.clone());
         let deps = DiskKeeperDeps { dir, spare, shared, transport: transport.clone(), clock };
-        let make = move || DiskKeeper::new(deps.clone());
+        let make = move || DiskKeeper::new(deps.clone()).with_files(files.clone());
         rt::supervise(&rt::named_thread("disk-keeper"), self.clock.clone(), make).recipient()
     }
 
@@ -488,6 +505,15 @@ impl Base<'_> {
 }
 
 impl Member {
+    /// Lets peers' messages through to Raft once their histories were compared, and goes on
+    /// comparing. The peer ports must be served, since peers that start at once wait likewise.
+    pub async fn join_peers(&self) {
+        self.history.check_at_start().await;
+        self.sink.open();
+        let history = self.history.clone();
+        tokio::spawn(async move { history.run().await });
+    }
+
     /// Ends raft and then the store, which makes sure that what is applied is in the engine.
     pub async fn stop_actors(&self) {
         let (done, finished) = oneshot::channel();

@@ -5,13 +5,14 @@ use super::form::Form;
 use super::request::{KeysRequest, asked};
 use super::{Api, Call};
 use crate::actors::handle::Node as _;
-use crate::actors::handle::tree::{Events, Told};
+use crate::actors::handle::tree::{Events, Refusal, Told};
 use crate::grpc::admission::{AdmissionError, Flow, Permit};
 use axum::body::{Body, Bytes};
 use axum::http::{Method, Request, Response, StatusCode};
 use futures_util::future::select;
 use futures_util::{StreamExt as _, stream};
 use rusd_base::clock::{Clock as _, SystemClock};
+use rusd_cluster::lifecycle::CallKind;
 use rusd_cluster::v2::{Action, Code, Error, Event, Image, Time, Watch};
 use rusd_mvcc::ReadCost;
 use rusd_obs::metrics::metrics;
@@ -70,6 +71,9 @@ impl Api {
                 stream: request.stream,
                 since: request.since,
             };
+            if let Err(error) = self.node.shared.require_active() {
+                return failed(&Refusal::Member(error));
+            }
             return match self.node.watch_tree(watch).await {
                 Ok(events) => self.watched(events, request.stream, ended),
                 Err(why) => failed(&why),
@@ -174,7 +178,9 @@ impl Api {
             Some((Ok::<_, Infallible>(Bytes::from(body)), stream.then_some(events)))
         });
         let stop = self.stopping.clone().given();
-        let over = select(Box::pin(ended), Box::pin(stop));
+        let shared = self.node.shared.clone();
+        let stale = async move { shared.lifecycle().stops_serving(CallKind::Replicated).await };
+        let over = select(Box::pin(ended), select(Box::pin(stop), Box::pin(stale)));
         let bodies = Body::from_stream(bodies.take_until(over));
         let mut response = json_text(StatusCode::OK, bodies);
         self.position(&mut response, index);

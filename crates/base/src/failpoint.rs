@@ -2,7 +2,8 @@
 //! its feature `failpoints`, which only tests turn on; elsewhere each call is nothing. Variable
 //! `FAILPOINTS` sets them up: `name=action;…`, with the actions of that crate, such as
 //! `100*off->panic`, `sleep(200)`, `pause`, and for [`io`] `return(EIO)` or `return(ENOSPC)`;
-//! `return(while PATH)` is EIO for as long as there is such a file.
+//! `return(while PATH)` is EIO for as long as there is such a file, and `return(hang PATH)` blocks
+//! for as long.
 
 use fail::fail_point;
 use std::io;
@@ -143,6 +144,12 @@ pub fn hit(name: &'static str) {
 pub fn io(name: &'static str) -> io::Result<()> {
     let _ = name;
     fail_point!(name, |error| {
+        if let Some(path) = error.as_deref().and_then(|error| error.strip_prefix("hang ")) {
+            while std::path::Path::new(path).exists() {
+                std::thread::sleep(std::time::Duration::from_millis(5));
+            }
+            return Ok(());
+        }
         let path = error.as_deref().and_then(|error| error.strip_prefix("while "));
         if path.is_some_and(|path| !std::path::Path::new(path).exists()) {
             return Ok(());

@@ -3,7 +3,9 @@
 //!
 //! It is deterministic, and never does I/O or reads a clock.
 
+pub mod advice;
 pub mod identity;
+pub mod lifecycle;
 pub mod members;
 pub mod reconfig;
 pub mod record;

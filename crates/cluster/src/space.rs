@@ -7,6 +7,7 @@
 //! Nothing of this is in the log or the store, so it ends with its cause, and is never mistaken for
 //! the quota's alarm or an operator's.
 
+use super::lifecycle::{Event, Lifecycle, RaftRole};
 use super::members::Members;
 use rusd_base::ids::MemberId;
 use rusd_pb::etcdserverpb as rpc;
@@ -23,17 +24,33 @@ pub enum DiskState {
     Unknown,
 }
 
+/// Whether the cluster has a quorum, as the local member sees it. Voters count if they are
+/// connected to it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Quorum {
+    /// The other voters are one.
+    WithoutMember,
+    /// There is one only with the local member.
+    NeedsMember,
+    /// The cluster has no other member.
+    OnlyMember,
+    /// There is none, even with the local member.
+    #[default]
+    Lost,
+}
+
 /// The conclusions that one member draws from the disks of all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiskStatus {
-    /// The local member takes no part in Raft.
+    /// Whether its disk alone makes the local member [`RaftRole::Absent`].
     pub is_standby: bool,
-    /// Reachable voters with free space. Empty while no disk is full.
+    /// Reachable voters with free space.
     pub successors: Vec<MemberId>,
     /// Full voters that the quorum needs. Puts are rejected unless this is empty.
     pub needed: Vec<MemberId>,
     /// Full members that the quorum does without.
     down: Vec<MemberId>,
+    quorum: Quorum,
 }
 
 impl DiskStatus {
@@ -47,9 +64,6 @@ impl DiskStatus {
         let peers = members.iter().map(|member| MemberId(member.id)).filter(|id| *id != own);
         // A member that joins is not in its own table yet.
         let full: Vec<MemberId> = peers.chain([own]).filter(is_full).collect();
-        if full.is_empty() {
-            return DiskStatus::default();
-        }
         let voters: Vec<MemberId> = members.conf_state().voters.into_iter().map(MemberId).collect();
         let quorum = voters.len() / 2 + 1;
         let has_space = |id: &MemberId| disk(*id) == DiskState::HasSpace;
@@ -58,8 +72,22 @@ impl DiskStatus {
         let are_needed = successors.len() < quorum && successors.len() + full_voters >= quorum;
         let (needed, down): (Vec<_>, Vec<_>) =
             full.into_iter().partition(|id| are_needed && voters.contains(id));
-        let is_standby = down.contains(&own) || disk(own) == DiskState::Exhausted;
-        DiskStatus { is_standby, successors, needed, down }
+        let is_voter = voters.contains(&own);
+        let others = successors.iter().filter(|id| **id != own).count();
+        let reachable = successors.len() + full_voters;
+        let quorum = match (is_voter, reachable >= quorum) {
+            (true, _) if members.iter().count() == 1 => Quorum::OnlyMember,
+            (_, false) => Quorum::Lost,
+            (true, true) if others < quorum => Quorum::NeedsMember,
+            (_, true) => Quorum::WithoutMember,
+        };
+        let role = Lifecycle::default().after(Event::Disk(disk(own), quorum)).rules().raft;
+        DiskStatus { is_standby: role == RaftRole::Absent, successors, needed, down, quorum }
+    }
+
+    /// Whether the cluster has a quorum, and needs the local member for it.
+    pub fn quorum(&self) -> Quorum {
+        self.quorum
     }
 
     /// Whether a member counts as down because of its disk.
@@ -84,8 +112,8 @@ mod tests {
     use crate::members::{Member, add_change};
 
     /// Decides for member 1. A letter for each member: space, full, exhausted or unknown, in upper
-    /// case for a learner. Returns whether it is in standby, and whether it rejects puts.
-    fn decide(disks: &str) -> (bool, bool) {
+    /// case for a learner.
+    fn status(disks: &str) -> DiskStatus {
         let mut members = Members::default();
         for (id, disk) in (1..).zip(disks.chars()) {
             let peer_urls = vec![format!("http://m{id}:1")];
@@ -93,15 +121,32 @@ mod tests {
             let member = Member { id, peer_urls, is_learner, ..Member::default() };
             members.apply(&add_change(&member)).unwrap();
         }
-        let status = DiskStatus::of(&members, MemberId(1), |id| {
+        DiskStatus::of(&members, MemberId(1), |id| {
             match disks.to_lowercase().as_bytes()[id.0 as usize - 1] {
                 b's' => DiskState::HasSpace,
                 b'f' => DiskState::Full,
                 b'e' => DiskState::Exhausted,
                 _ => DiskState::Unknown,
             }
-        });
+        })
+    }
+
+    /// Whether member 1 is in standby, and whether it rejects puts.
+    fn decide(disks: &str) -> (bool, bool) {
+        let status = status(disks);
         (status.is_standby, !status.needed.is_empty())
+    }
+
+    #[test]
+    fn quorum_counts_the_connected_voters() {
+        for (quorum, cases) in [
+            (Quorum::WithoutMember, &["sss", "fss", "ssssu", "Ss", "Ff"][..]),
+            (Quorum::NeedsMember, &["ssu", "ssf", "fsu", "ss", "sS"]),
+            (Quorum::OnlyMember, &["s", "e"]),
+            (Quorum::Lost, &["suu", "fuu", "Su", "ssuuu"]),
+        ] {
+            cases.iter().for_each(|disks| assert_eq!(status(disks).quorum(), quorum, "{disks}"));
+        }
     }
 
     #[test]

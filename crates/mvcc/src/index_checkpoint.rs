@@ -102,6 +102,15 @@ impl Reader {
         }
     }
 
+    /// Deletes the saved index, if there is one. The next start then reads all rows.
+    pub fn drop_saved_index(&self) {
+        let shared = self.shared();
+        if shared.saved.load().parts > 0 {
+            shared.saved.store(Arc::default());
+            shared.backend.drop_parts();
+        }
+    }
+
     /// Saves a part. `pace` is asked before each piece whether to go on. Gives its bytes; 0 if it
     /// came to nothing.
     pub fn save_index(

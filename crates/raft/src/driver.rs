@@ -5,7 +5,7 @@ use crate::persist::Saving;
 use crate::validate::{self, Refused};
 use bytes::Bytes;
 use prost::Message as _;
-use raft::{Config, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
+use raft::{Config, GetEntriesContext, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
 use rusd_base::error::Error;
 use rusd_base::ids::MemberId;
 use rusd_base::limits;
@@ -272,6 +272,47 @@ impl<A: Archive> Driver<A> {
             self.drop_commit_ack();
         }
         Ok(())
+    }
+
+    /// The index of a committed entry for which an append names another one. Raft rules that out,
+    /// so the two logs are of different histories. The crate would skip the entry unseen.
+    pub(super) fn contradicted_index(&self, message: &Message) -> Option<u64> {
+        if message.get_msg_type() != MessageType::MsgAppend {
+            return None;
+        }
+        let log = &self.raw.raft.raft_log;
+        // A deposed leader may have other entries, but has not committed them.
+        let is_current = message.term >= self.raw.raft.term;
+        let bound = if is_current { log.committed } else { log.committed.min(message.commit) };
+        let has_other_term = |index, term| {
+            index <= bound && term > 0 && log.term(index).is_ok_and(|own| own > 0 && own != term)
+        };
+        if has_other_term(message.index, message.log_term) {
+            return Some(message.index);
+        }
+        let mut committed = message.entries.iter().filter(|entry| entry.index <= bound);
+        if let Some(other) = committed.clone().find(|e| has_other_term(e.index, e.term)) {
+            return Some(other.index);
+        }
+        // Two histories may have the same terms. One payload is enough, and may cost a read of the
+        // WAL. Those of term 1 are written by each member itself.
+        let last = committed.rfind(|entry| entry.term > 1 && entry.index >= log.first_index())?;
+        let own = log.slice(last.index, last.index + 1, None, GetEntriesContext::empty(false));
+        own.ok()?.first().is_some_and(|own| own.data != last.data).then_some(last.index)
+    }
+
+    /// Index and term of the newest entry that is both committed and on this member's disk.
+    pub(super) fn durable_commit(&self) -> (u64, u64) {
+        let log = &self.raw.raft.raft_log;
+        let index = log.committed.min(log.persisted);
+        (index, log.term(index).unwrap_or_default())
+    }
+
+    /// Whether the log is as `etcdutl snapshot restore` writes it: a snapshot, and no entry of a
+    /// leader.
+    pub(super) fn is_freshly_restored(&self) -> bool {
+        let log = &self.raw.raft.raft_log;
+        log.first_index() > 1 && log.last_term() <= 1
     }
 
     /// Drops the response to an append that only advanced the commit index: a quarter of all

@@ -6,9 +6,9 @@
 mod apply_backlog;
 mod changes;
 mod forwarded;
-mod lost_log;
+mod log_loss;
+mod role;
 mod stalls;
-mod standby;
 
 use crate::driver::{Driver, Standing};
 use crate::leader_only::LeaderOnly;
@@ -21,16 +21,22 @@ use apply_backlog::ApplyBacklog;
 use bytes::Bytes;
 use changes::Changes;
 use forwarded::Forwarded;
-use lost_log::LostLog;
+use log_loss::LogLoss;
+use role::Departure;
 use rusd_base::ids::MemberId;
 use rusd_base::limits;
+use rusd_cluster::lifecycle::Lifecycle;
 use rusd_pb::raftpb::{Entry, EntryType, HardState, Message, MessageType, Snapshot};
-use standby::Participation;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+pub use log_loss::Acknowledged;
+
 /// An idle member writes its newest commit index down within this time.
 const COMMIT_WRITE_DELAY: Duration = Duration::from_millis(100);
+
+/// etcd's default for `--election-timeout`.
+const ELECTION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 
 /// What raft's work is done to, and what the node asks of it.
 pub trait Outside: World {
@@ -107,8 +113,14 @@ pub struct RaftNode<A: Archive, W, R> {
     last_write: Instant,
     /// In which term, and when, this member last gave up leading because of its disk.
     handed_over: Option<(u64, Instant)>,
-    participation: Participation,
-    lost_log: Option<LostLog>,
+    election_timeout: Duration,
+    /// As last set from outside. [`RaftNode::role`] adds what the node itself knows.
+    lifecycle: Lifecycle,
+    departure: Departure,
+    /// Leadership transfers that were begun because the role forbids leading.
+    transfers: usize,
+    is_stalled: bool,
+    log_loss: Option<LogLoss>,
     backlog: ApplyBacklog,
 }
 
@@ -165,10 +177,21 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
             sending: Sending::default(),
             last_write: now,
             handed_over: None,
-            participation: Participation::Active,
-            lost_log: None,
+            election_timeout: ELECTION_TIMEOUT_DEFAULT,
+            lifecycle: Lifecycle::default(),
+            departure: Departure::None,
+            transfers: 0,
+            is_stalled: false,
+            log_loss: None,
             backlog: ApplyBacklog::new(apply_backlog::BACKLOG_BYTES_MAX),
         }
+    }
+
+    /// Sets the election timeout, from which follows how long a write to the WAL may take.
+    #[must_use]
+    pub fn with_election_timeout(mut self, election_timeout: Duration) -> Self {
+        self.election_timeout = election_timeout;
+        self
     }
 
     /// Where the member stands, as the newest [`Deed::Stands`] has said.
@@ -178,7 +201,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
 
     /// The only voter need not wait for its election timeout.
     pub fn begin(&mut self) {
-        if self.driver.is_single_voter() {
+        if self.driver.is_single_voter() && self.votes() {
             let _ = self.driver.campaign();
         }
     }
@@ -211,7 +234,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
 
     /// Takes a peer's message. It may be dropped, as the network may drop it.
     pub fn step(&mut self, message: Message) -> Result<(), Refused> {
-        if self.participation == Participation::Standby {
+        if self.departure == Departure::Complete {
             // Its database must not stay on the full disk.
             let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
             return if is_snapshot { Err(Refused::SnapshotInStandby) } else { Ok(()) };
@@ -220,14 +243,14 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
             return Ok(());
         }
         match self.keep_forwarded(message) {
-            Some(message) => self.step_unless_log_is_lost(message),
+            Some(message) => self.step_checking_log(message),
             None => Ok(()),
         }
     }
 
     /// Advances raft's timers by so many ticks, unless this member must not campaign.
     pub fn advance(&mut self, ticks: usize) {
-        if self.participation != Participation::Standby && self.lost_log.is_none() {
+        if self.votes() {
             (0..ticks).for_each(|_| self.driver.tick());
         }
     }
@@ -235,13 +258,12 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
     /// One heartbeat interval has passed. Whether read indexes have to be asked for again. After an
     /// error the member must stop.
     pub fn tick(&mut self, now: Instant, outside: &mut impl Outside) -> Result<bool, String> {
-        self.tick_lost_log()?;
+        self.tick_log_loss()?;
         self.advance(1);
         self.forwarded.tick(self.driver.election_ticks());
         let asks_again = self.reads.retry(now);
-        if let Some(since) = outside.busy_since() {
-            self.hand_over_if_stalled(now, now.saturating_duration_since(since));
-        }
+        let stall = outside.busy_since().map(|since| now.saturating_duration_since(since));
+        self.check_stall(now, stall.unwrap_or_default());
         if now.saturating_duration_since(self.last_write) >= COMMIT_WRITE_DELAY
             && self.driver.save_commit(outside)?
         {

@@ -9,6 +9,7 @@ pub mod codec;
 pub mod disk_notice;
 mod hashkv;
 mod leader;
+pub mod log_sample;
 mod peer;
 mod pool;
 mod queue;

@@ -14,6 +14,7 @@ mod replacement;
 mod retired;
 
 use super::engine::{self, Engine, LastLevel, LeaseChanges, View};
+use super::file_times::is_unlinked;
 use super::image::ImageError;
 use super::import::{self, ImportError};
 use super::{fingerprint, space};
@@ -167,6 +168,11 @@ impl Checkpoint {
     pub fn bytes(&self) -> u64 {
         let pages = self.current.as_ref().map_or(0, |current| current.meta.pages);
         pages * PAGE_BYTES as u64
+    }
+
+    /// Whether another program has deleted the file, or put another in its place.
+    pub fn is_unlinked(&self) -> bool {
+        self.current.as_ref().is_some_and(|current| is_unlinked(&current.file, &self.path()))
     }
 
     fn path(&self) -> PathBuf {

@@ -1,7 +1,9 @@
 //! What the file system records of a file, by which a copy is told from its original.
 
-use std::fs::Metadata;
+use std::fs::{File, Metadata};
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// A file's inode and times. The times count from the Unix epoch.
@@ -33,5 +35,15 @@ impl FileTimes {
     /// Whether the last change was a write, and not one of times, owner or mode.
     pub fn was_last_written(&self) -> bool {
         self.modified == self.changed
+    }
+}
+
+/// Whether `path` no longer names this open file, which was deleted, moved or replaced. False if the
+/// system cannot tell.
+pub(crate) fn is_unlinked(file: &File, path: &Path) -> bool {
+    match (std::fs::metadata(path), file.metadata()) {
+        (Ok(named), Ok(open)) => (named.dev(), named.ino()) != (open.dev(), open.ino()),
+        (Err(error), _) => error.kind() == ErrorKind::NotFound,
+        (Ok(_), Err(_)) => false,
     }
 }

@@ -1,10 +1,11 @@
-//! Small files in `member` that record what no checksum would tell a start about the store.
+//! Small files in `member` that record what no checksum would tell a start.
 
 use super::datadir::newest_engine;
 use super::file_times::FileTimes;
 use super::quarantine::unless_missing;
 use super::{checkpoint, fingerprint};
 use rusd_base::ids::MemberId;
+use rusd_raft::node::Acknowledged;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -115,5 +116,50 @@ impl UnverifiedMarker {
     /// Takes it away, durably, if it is there.
     pub fn remove(&self) -> io::Result<()> {
         remove_durably(&self.path)
+    }
+}
+
+/// `member/rusd.lost-entry-INDEX-TERM`: the log lacks this entry, which the member has
+/// acknowledged, so it must not vote. The numbers are hexadecimal and in the name of an empty file,
+/// which fits on a full disk.
+#[derive(Clone, Debug)]
+pub struct LostEntryMarker {
+    member: PathBuf,
+}
+
+impl LostEntryMarker {
+    const PREFIX: &str = "rusd.lost-entry-";
+
+    pub fn of(member: PathBuf) -> LostEntryMarker {
+        LostEntryMarker { member }
+    }
+
+    fn path(&self, Acknowledged { index, term }: Acknowledged) -> PathBuf {
+        self.member.join(format!("{}{index:x}-{term:x}", Self::PREFIX))
+    }
+
+    /// There are two after a crash in the middle of [`LostEntryMarker::set`].
+    fn all(&self) -> Vec<Acknowledged> {
+        let parse = |name: &str| {
+            let (index, term) = name.strip_prefix(Self::PREFIX)?.split_once('-')?;
+            let number = |text| u64::from_str_radix(text, 16).ok();
+            Some(Acknowledged { index: number(index)?, term: number(term)? })
+        };
+        let files = fs::read_dir(&self.member).into_iter().flatten().flatten();
+        files.filter_map(|file| parse(file.file_name().to_str()?)).collect()
+    }
+
+    /// The entry, if there is a marker.
+    pub fn read(&self) -> Option<Acknowledged> {
+        self.all().into_iter().max_by_key(|entry| (entry.term, entry.index))
+    }
+
+    /// Leaves the marker for `entry` and no other, durably.
+    pub fn set(&self, entry: Option<Acknowledged>) -> io::Result<()> {
+        if let Some(entry) = entry {
+            write_durably(&self.path(entry), "")?;
+        }
+        let others = self.all().into_iter().filter(|other| Some(*other) != entry);
+        others.map(|other| self.path(other)).try_for_each(|path| remove_durably(&path))
     }
 }

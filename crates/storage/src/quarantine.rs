@@ -1,4 +1,8 @@
-//! The files of a store that was given up, kept in `member/aside` for inspection.
+//! The files of stores that were given up, kept for inspection: the newest in `member/aside`, and
+//! earlier ones in `member/aside-1`, `member/aside-2` and so on.
+//!
+//! A store may have writes that no other has. So one is deleted only after it was marked as
+//! redundant, and then only for space or beyond [`REDUNDANT_MAX`].
 
 use super::datadir::DataDir;
 use std::fs;
@@ -10,11 +14,51 @@ pub use super::markers::Outvoted;
 /// Levels of directories in an engine: more than fjall has.
 const DEPTH_MAX: usize = 8;
 
-/// Keeps database file and engine in the place of those that were kept before; where that is. They
-/// get second names, so that a crash finds the directory as it was.
+/// Redundant stores that are kept beside a new one.
+const REDUNDANT_MAX: usize = 2;
+const NEWEST: &str = "aside";
+/// The empty file that marks a store as redundant.
+const REDUNDANT: &str = "REDUNDANT";
+
+/// The numbers of the earlier stores in `member`, the oldest first.
+fn earlier(member: &Path) -> Vec<u64> {
+    let number = |name: &str| name.strip_prefix(NEWEST)?.strip_prefix('-')?.parse().ok();
+    let files = fs::read_dir(member).into_iter().flatten().flatten();
+    let mut numbers: Vec<u64> =
+        files.filter_map(|file| number(file.file_name().to_str()?)).collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+fn numbered(member: &Path, number: u64) -> PathBuf {
+    member.join(format!("{NEWEST}-{number}"))
+}
+
+/// Marks the newest store as redundant: one of the same history has replaced it.
+pub fn mark_redundant(member: &Path) -> io::Result<()> {
+    unless_missing(fs::write(member.join(NEWEST).join(REDUNDANT), ""))
+}
+
+/// Deletes the redundant stores, except for the newest `kept`.
+pub fn remove_redundant(member: &Path, kept: usize) -> io::Result<()> {
+    let all = earlier(member).into_iter().map(|number| numbered(member, number));
+    let all = all.chain([member.join(NEWEST)]);
+    let redundant: Vec<PathBuf> = all.filter(|store| store.join(REDUNDANT).exists()).collect();
+    for store in &redundant[..redundant.len().saturating_sub(kept)] {
+        fs::remove_dir_all(store)?;
+        tracing::warn!(path = %store.display(), "deleted a store that an earlier repair replaced");
+    }
+    Ok(())
+}
+
+/// Keeps the database file and the engine, and returns where. They get second names, so that a
+/// crash finds the directory as it was.
 pub fn keep(dir: &DataDir, reason: &str) -> io::Result<PathBuf> {
-    let aside = dir.member().join("aside");
-    unless_missing(fs::remove_dir_all(&aside))?;
+    let member = dir.member();
+    remove_redundant(&member, REDUNDANT_MAX)?;
+    let aside = member.join(NEWEST);
+    let next = earlier(&member).last().map_or(1, |last| last.saturating_add(1));
+    unless_missing(fs::rename(&aside, numbered(&member, next)))?;
     fs::create_dir(&aside)?;
     fs::write(aside.join("REASON"), format!("{reason}\n"))?;
     link(&dir.snap_db(), &aside.join("db"), 0)?;

@@ -1,6 +1,7 @@
 //! Whether a file system has room.
 
 use rusd_base::failpoint;
+use rusd_base::limits::LOG_BYTES_PER_SNAPSHOT_MAX;
 use rustix::fs::{FallocateFlags, Mode, OFlags};
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -16,6 +17,22 @@ pub const RESERVE_MARGINS: u64 = 4;
 pub const TEMPORARY_FILE_MARGINS: u64 = 5;
 /// Margins with which a full disk counts as having space again.
 pub const RESUME_MARGINS: u64 = 6;
+
+/// Free bytes below which a member keeps nothing that an etcd would not: the next WAL segment, and
+/// the WAL that may be written until the next snapshot lets go of some.
+const SURPLUS_HEADROOM_BYTES: u64 = 64 * 1000 * 1000 + LOG_BYTES_PER_SNAPSHOT_MAX;
+
+/// Whether the disk of `dir` can afford files that an etcd does not keep. They must not be in the
+/// way of the WAL, nor of a second database of `database_bytes`, as for a defragmentation or a
+/// leader's snapshot.
+pub fn affords_surplus(dir: &Path, database_bytes: u64) -> bool {
+    let Some(found) = rustix::fs::statvfs(dir).ok().filter(|found| found.f_blocks > 0) else {
+        return true;
+    };
+    let wanted = database_bytes.saturating_add(SURPLUS_HEADROOM_BYTES);
+    failpoint::io(failpoint::DISK_ROOM).is_ok()
+        && found.f_bavail.saturating_mul(found.f_frsize) >= wanted
+}
 
 /// Whether so many bytes can be written in `dir`, and so many margins are left then. Yes, if the
 /// system does not tell.

@@ -41,6 +41,10 @@ pub trait App: Clone + Send + Sync + 'static {
     -> impl Future<Output = Response<Self::Body>> + Send;
     /// The same for HTTP/1, by which nobody speaks gRPC.
     fn page(&self, request: Request<Body>) -> impl Future<Output = Response<Body>> + Send;
+    /// Completes when HTTP/2 clients are to prefer other servers; at once if they already are.
+    fn redirects(&self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
 }
 
 /// Reads a small body before its page is asked. A page that refuses a request without reading it

@@ -15,6 +15,7 @@ mod installer;
 mod rest;
 mod scrub;
 mod trigger;
+mod unlinked;
 
 pub use trigger::Trigger;
 
@@ -282,6 +283,7 @@ pub fn start(
         recorded: 0,
         purge_at: now,
         copied_since: None,
+        unlinked_since: None,
     };
     let builder = std::thread::Builder::new().name("checkpointer".into());
     let thread = builder.spawn(move || rt::or_abort("checkpointer", || worker.run()))?;
@@ -308,6 +310,8 @@ struct Worker {
     purge_at: Instant,
     /// Since when another program has had the file open.
     copied_since: Option<Instant>,
+    /// Since when the file has not been on the disk under its name.
+    unlinked_since: Option<Instant>,
 }
 
 /// Why an optional defragmentation must not go on.
@@ -349,6 +353,9 @@ impl Worker {
                 (false, Ok(())) => {}
             }
             let now = self.parts.clock.now();
+            if !self.restore_file(now) {
+                continue;
+            }
             scrubber.look(now, &self.parts.engine.now());
             let (_, cost) = self.next();
             let log_bytes = self.parts.shared.log_bytes();
@@ -356,7 +363,10 @@ impl Worker {
             let (desk, mut rest) = (self.handle.0.clone(), self.pace());
             // Who has sent mail meanwhile waits for no rests.
             let mut pace = || if desk.mail.lock().is_empty() { rest() } else { !desk.is_over() };
-            self.index.look(now, log_bytes, &mut pace);
+            match self.parts.shared.is_space_low() {
+                true => self.parts.reader.drop_saved_index(),
+                false => self.index.look(now, log_bytes, &mut pace),
+            }
             self.parts.checkpoint.free_replaced(&mut pace);
             let engine = self.parts.engine.now();
             let is_awaited = !self.shrink.is_empty() || !engine.may_remove() || self.slows_writes();
@@ -448,10 +458,12 @@ impl Worker {
             self.parts.checkpoint.index().is_none_or(|index| index < snap.index)
         });
         let (way, cost) = self.next();
+        // The WAL keeps its segments until the snapshot is written.
+        let is_urgent = self.hurry || self.parts.shared.is_space_low() && way == Way::Grow;
         let affordable = self.budget.affords(cost) || self.slows_writes();
         if !self.shrink.is_empty() {
             self.defragment()?;
-        } else if self.is_behind() && (affordable || (wanted && self.hurry)) {
+        } else if self.is_behind() && (affordable || (wanted && is_urgent)) {
             self.write(way, true)?;
         }
         let saved = self.save()?;

@@ -3,8 +3,7 @@
 //! sync. A member without others, whose few callers all wait for the disk, has no use for that: its
 //! RaftActor writes itself, which saves them two changes of threads.
 //!
-//! A member whose disk hangs can follow and read what it has applied, but vote for nobody; one that
-//! leads hands over.
+//! What a member does while its disk hangs is for its lifecycle to say (`cluster/lifecycle.rs`).
 
 use super::{RaftActor, Written};
 use crate::actors::published::Published;
@@ -19,7 +18,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// Queued bytes beyond which peers' entries wait. The rest of the queue is for those that Raft has
+/// accepted and not yet handed over.
+const PEER_QUEUE_BYTES_MAX: usize = LOG_UNSAVED_BYTES_MAX / 4 * 3;
+/// They are dropped, and sent again later, once the current write has taken this long.
+const PEER_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Work on the log that comes in its turn, when everything before it is on disk.
 type Run = Box<dyn FnOnce(&mut Wal) -> Result<(), WalError> + Send>;
@@ -130,13 +135,23 @@ impl LogWriter {
         let _ = wait.recv();
     }
 
-    /// Whether the WAL can take these entries, after those that are queued.
+    /// Whether the WAL can take these entries of a peer, after those that are queued. While the
+    /// queue is nearly full it waits for the current write, unless that seems to hang: RaftActor
+    /// must go on ticking to find that out.
     pub(super) fn has_space_for(&self, entries: &[Entry]) -> bool {
         if entries.is_empty() {
             return true;
         }
         let bytes = entries.iter().map(|entry| entry.data.len()).sum::<usize>();
-        let queued = self.writer.desk.lock().bytes;
+        let mut desk = self.writer.desk.lock();
+        while desk.bytes > PEER_QUEUE_BYTES_MAX {
+            let since = desk.busy_since.unwrap_or_else(|| self.clock.now());
+            if self.writer.done.wait_until(&mut desk, since + PEER_WAIT_MAX).timed_out() {
+                return false;
+            }
+        }
+        let queued = desk.bytes;
+        drop(desk);
         self.spare.has_space_for((queued + bytes) as u64)
     }
 

@@ -21,7 +21,8 @@ use rusd_storage::wal::Released;
 use std::time::Instant;
 
 /// Segments of the log, of 64 MB each, that stay at most in case that a member is behind, and for
-/// one that the leader knows to be. `--max-wals` may ask for more.
+/// one that the leader knows to be. `--max-wals` may ask for more, and alone counts while space is
+/// low.
 const SEGMENTS_IN_CASE: usize = 5;
 const SEGMENTS_FOR_PEERS: usize = 32;
 
@@ -56,25 +57,37 @@ impl RaftActor {
 
     /// Lets go of segments that have become too many since the newest snapshot.
     pub(super) fn release_surplus(&mut self, now: Instant) {
+        let shared = &self.parts.shared;
         let is_long = self.parts.segments_kept.is_some_and(|kept| self.trimmer.segments() > kept);
-        if is_long && self.kept.snapshot > 0 && !self.node.keeps_log(now) {
+        let is_due = match shared.is_space_low() {
+            // A member that gets a snapshot is worth the space for as long as there is any.
+            true => is_long && (shared.is_disk_full() || !self.node.keeps_log(now)),
+            false => is_long && self.kept.snapshot > 0 && !self.node.keeps_log(now),
+        };
+        if is_due || shared.wal_intact_from().is_some() {
             let released = self.trim();
             self.parts.checkpointer.released(released);
         }
     }
 
     fn trim(&mut self) -> Vec<Released> {
-        let (Kept { snapshot, floor, .. }, log) = (&self.kept, &self.trimmer);
+        let (shared, log) = (&self.parts.shared, &self.trimmer);
+        let (snapshot, floor) = (self.kept.snapshot.max(self.recovered_snapshot), self.kept.floor);
         let mut released = Vec::new();
+        if let Some(intact_from) = shared.wal_intact_from().filter(|index| *index <= snapshot) {
+            // A start refuses a log with a gap.
+            released = log.release(intact_from + 1, 1);
+        }
         if let Some(kept) = self.parts.segments_kept {
-            released = log.release(floor + 1, kept);
+            released.extend(log.release(floor + 1, kept));
             // Large entries: they must not fill the disk, nor slow a start.
-            let needed = self.first_lacked().map_or(*snapshot, |lacked| lacked.min(*snapshot));
+            let needed = self.first_lacked().map_or(snapshot, |lacked| lacked.min(snapshot));
             released.extend(log.release(needed, kept.max(SEGMENTS_IN_CASE)));
-            released.extend(log.release(*snapshot, kept.max(SEGMENTS_FOR_PEERS)));
+            let for_peers = if shared.is_space_low() { 0 } else { SEGMENTS_FOR_PEERS };
+            released.extend(log.release(snapshot, kept.max(for_peers)));
         }
         // Nobody knows the term before the first entry that is left.
-        let floor = log.first_index().max(*floor).min(*snapshot);
+        let floor = log.first_index().max(floor).min(snapshot);
         if self.node.driver.compact(floor) {
             tracing::info!("compact-index" = floor, "compacted Raft logs");
         }

@@ -7,28 +7,30 @@
 
 use super::StoreActor;
 use crate::actors::checkpointer::Replacement;
-use crate::actors::inbox::Ask;
+use crate::actors::history_guard::HistoryGuard;
 use crate::actors::messages::ToLeaseKeeper;
 use crate::actors::rt;
 use actix::{Addr, AsyncContext, Context, Handler, Message};
 use rusd_base::ids::MemberId;
 use rusd_base::pinned_path;
+use rusd_cluster::advice;
 use rusd_cluster::members::Member;
+use rusd_cluster::space::Quorum;
 use rusd_mvcc::backend::BackendError;
 use rusd_obs::metrics::metrics;
 use rusd_rafthttp::stores::{Fetched, NotFetched, Stores};
+use rusd_state::replica::OTHER_HISTORY;
+use rusd_state::replica::history_check::Verdict;
+use rusd_storage::quarantine;
 use std::time::{Duration, Instant};
 
 /// Pauses between attempts: doubled from the first to the last.
 const RETRY_MIN: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(8);
-/// A member without a store ends when nobody has offered one for so long: a start may be able to
-/// make it again from the log.
+/// A member whose engine has failed exits when nobody has offered a store for so long, if the quorum
+/// can do without it: a start rebuilds the engine. Any other waits, and votes, for as long as it
+/// takes.
 const NO_OFFER_MAX: Duration = Duration::from_secs(60);
-/// And after so long in any case, since its log cannot be released meanwhile.
-const NO_STORE_MAX: Duration = Duration::from_secs(60 * 60);
-/// A leader without a store tries each voter for so many seconds.
-const HAND_OVER_SECONDS: u64 = 2;
 
 #[derive(Default)]
 enum Stage {
@@ -50,6 +52,8 @@ pub(super) struct Healing {
     pause: Duration,
     /// Whose stores are right; empty: anybody's.
     donors: Vec<MemberId>,
+    /// The last donor's log was shown to be of this member's history.
+    is_same_history: bool,
 }
 
 impl Healing {
@@ -66,6 +70,8 @@ impl Healing {
 #[derive(Message)]
 #[rtype(result = "()")]
 enum Fetch {
+    /// How the log of the donor that is asked next compares with this member's.
+    Compared(MemberId, Verdict),
     Offered,
     Ended(Result<Fetched, NotFetched>),
 }
@@ -73,6 +79,7 @@ enum Fetch {
 /// Asks one member after another. `Foreign` only if all are that, `NoOffer` if none has offered.
 async fn fetch(
     stores: &Stores,
+    history: Option<&HistoryGuard>,
     donors: Vec<Member>,
     index_min: u64,
     to: &Addr<StoreActor>,
@@ -80,9 +87,18 @@ async fn fetch(
     let mut outcome = NotFetched::Foreign;
     for donor in donors {
         let id = MemberId(donor.id);
-        let fetched = match stores.reaches(id) {
-            true => stores.fetch(&donor, index_min, || to.do_send(Fetch::Offered)).await,
-            false => Err(NotFetched::NoOffer("it cannot be reached".to_owned())),
+        let verdict = match history {
+            _ if !stores.reaches(id) => None,
+            Some(history) => history.compare(&donor).await,
+            None => Some(Verdict::Unknown),
+        };
+        verdict.into_iter().for_each(|verdict| to.do_send(Fetch::Compared(id, verdict)));
+        let fetched = match verdict {
+            None => Err(NotFetched::NoOffer("it cannot be reached".to_owned())),
+            Some(Verdict::Differs { .. }) => {
+                Err(NotFetched::NoOffer("its log has another history".to_owned()))
+            }
+            Some(_) => stores.fetch(&donor, index_min, || to.do_send(Fetch::Offered)).await,
         };
         outcome = match (fetched, outcome) {
             (Ok(fetched), _) => {
@@ -121,7 +137,6 @@ impl StoreActor {
         tracing::error!(reason, "gave up the store: no client is served until another is here");
         metrics().store_damaged.set(1);
         self.healing.since = Some(self.pace.clock.now());
-        self.hand_over(Duration::ZERO);
     }
 
     /// Takes the next step, if the store needs one.
@@ -133,14 +148,8 @@ impl StoreActor {
         metrics().store_damaged.set(is_damaged.into());
         let now = self.pace.clock.now();
         if self.shared.is_disk_full() && self.healing.since.is_some() {
-            // No store would fit, and a restart would not help: the time limits wait for space.
+            // No store would fit, and a restart would not help: the time limit waits for space.
             self.healing.since = Some(now);
-        }
-        if let Some(since) = self.healing.since {
-            self.hand_over(now - since);
-            if now - since >= NO_STORE_MAX {
-                self.end_without_store("the exchange takes too long");
-            }
         }
         let is_due = self.healing.retry_at.is_none_or(|at| now >= at);
         self.healing.stage = match std::mem::take(&mut self.healing.stage) {
@@ -149,19 +158,6 @@ impl StoreActor {
             Stage::Fetched(fetched) => self.exchange(fetched, ctx),
             stage => stage,
         };
-    }
-
-    /// Only a leader with a store can keep leases, and send snapshots.
-    fn hand_over(&self, waited: Duration) {
-        let mut voters = self.others();
-        voters
-            .retain(|other| !other.is_learner && self.snapshots.stores.reaches(MemberId(other.id)));
-        voters.retain(|other| !self.shared.disk().is_down(MemberId(other.id)));
-        if self.shared.standing().is_leader && !voters.is_empty() {
-            let turn = (waited.as_secs() / HAND_OVER_SECONDS) as usize % voters.len();
-            // The next round asks again.
-            let _ = self.shared.inbox.ask(Ask::TransferTo(MemberId(voters[turn].id)));
-        }
     }
 
     fn begin_fetching(&self, ctx: &mut Context<Self>) -> Stage {
@@ -173,8 +169,10 @@ impl StoreActor {
         // The log has all entries behind its newest snapshot.
         let index_min = self.snapshots.trigger.index().max(1);
         let (stores, to) = (self.snapshots.stores.clone(), ctx.address());
+        let history = self.history.as_ref().map(|(guard, _)| guard.clone());
         self.snapshots.stores.runtime().spawn(async move {
-            to.do_send(Fetch::Ended(fetch(&stores, donors, index_min, &to).await));
+            let fetched = fetch(&stores, history.as_deref(), donors, index_min, &to).await;
+            to.do_send(Fetch::Ended(fetched));
         });
         Stage::Fetching
     }
@@ -207,15 +205,17 @@ impl StoreActor {
         healing.retry_at = Some(now + healing.pause);
         let waited =
             healing.since.map(|since| now - since.max(healing.offered_at.unwrap_or(since)));
+        let may_exit = self.replica.state.machine.is_rebuildable()
+            && self.shared.disk().quorum() != Quorum::NeedsMember;
         match (error, waited) {
             (NotFetched::Foreign, None) => return,
-            (NotFetched::Foreign, Some(_)) => {
+            (NotFetched::Foreign, Some(_)) if may_exit => {
                 self.end_without_store("no other member is a rusd that gives its own")
             }
-            (NotFetched::NoOffer(why), Some(waited)) if waited >= NO_OFFER_MAX => {
+            (NotFetched::NoOffer(why), Some(waited)) if may_exit && waited >= NO_OFFER_MAX => {
                 self.end_without_store(why)
             }
-            (NotFetched::NoOffer(_), _) => {}
+            (NotFetched::Foreign | NotFetched::NoOffer(_), _) => {}
             (NotFetched::Failed(_), _) => healing.offered_at = Some(now),
         }
         tracing::warn!(%error, retry = ?self.healing.pause, "failed to get another member's store");
@@ -228,8 +228,16 @@ impl StoreActor {
 
     pub(super) fn healed(&mut self) {
         let now = self.pace.clock.now();
-        let Healing { stage, since, .. } = std::mem::take(&mut self.healing);
+        let Healing { stage, since, is_same_history, .. } = std::mem::take(&mut self.healing);
         self.healing.stage = stage;
+        let has_own_writes = self.shared.given_up().is_some_and(|why| why.contains(OTHER_HISTORY));
+        if is_same_history
+            && !has_own_writes
+            && let Some((_, member_dir)) = &self.history
+            && let Err(error) = quarantine::mark_redundant(member_dir)
+        {
+            tracing::warn!(%error, "failed to mark the old store as redundant");
+        }
         // Snapshots that were wanted of the store before were dropped.
         self.snapshots.trigger.insist();
         if let Some(term) = self.shared.promoted_term() {
@@ -248,6 +256,13 @@ impl Handler<Fetch> for StoreActor {
 
     fn handle(&mut self, told: Fetch, ctx: &mut Self::Context) {
         rt::or_abort("StoreActor", || match told {
+            // Those who have outvoted this store are a majority with another history.
+            Fetch::Compared(id, Verdict::Differs { index, .. })
+                if self.healing.donors.contains(&id) =>
+            {
+                rt::fatal(&advice::other_history(self.shared.member_id, index, "its cluster"))
+            }
+            Fetch::Compared(_, verdict) => self.healing.is_same_history = verdict == Verdict::Same,
             Fetch::Offered => {
                 if let Some(flaw) = self.replica.state.machine.flaw() {
                     self.give_up(flaw, ctx);

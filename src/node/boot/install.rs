@@ -6,7 +6,7 @@ use crate::actors::published::Published;
 use rusd_base::failpoint;
 use rusd_config::settings::Config;
 use rusd_state::apply::{Machine, Options};
-use rusd_state::replica::CatchUp;
+use rusd_state::replica::{CatchUp, OTHER_HISTORY};
 use rusd_storage::checkpoint::Checkpoint;
 use rusd_storage::datadir::DataDir;
 use rusd_storage::import::{self, Trust};
@@ -38,7 +38,7 @@ pub fn installer(config: &Config, dir: DataDir, log: WalReader, shared: Arc<Publ
 impl Installer {
     fn install(&mut self, replacement: &Replacement) -> Result<Fresh> {
         failpoint::hit(failpoint::INSTALL_RENAME);
-        self.set_aside();
+        self.set_aside()?;
         let (index, is_there) = match replacement {
             Replacement::Snapshot(index) => (*index, self.dir.install_received(*index)?),
             Replacement::Store(file, _) => {
@@ -59,15 +59,20 @@ impl Installer {
         Ok(fresh)
     }
 
-    /// To serve again counts for more than the look at what went wrong.
-    fn set_aside(&mut self) {
+    /// To serve again counts for more than the look at what went wrong, unless the store may have
+    /// writes that no other has.
+    fn set_aside(&mut self) -> Result<()> {
         if let Some(reason) = self.shared.given_up().filter(|_| !self.is_aside) {
-            self.is_aside = true;
             match quarantine::keep(&self.dir, &reason) {
                 Ok(path) => tracing::warn!(path = %path.display(), "set the old store aside"),
+                Err(error) if reason.contains(OTHER_HISTORY) => {
+                    return Err(format!("failed to set the old store aside: {error}").into());
+                }
                 Err(error) => tracing::warn!(%error, "failed to set the old store aside"),
             }
+            self.is_aside = true;
         }
+        Ok(())
     }
 
     /// The entry that a store has reached, unless this log has another one there.

@@ -186,3 +186,29 @@ async fn engine_survives_a_disk_that_fills_in_the_middle_of_a_write() {
     member.put("k", "w").await.unwrap();
     assert!(!member.log().contains("the engine failed"), "{}", member.log());
 }
+
+#[tokio::test]
+async fn wal_beyond_max_wals_is_given_up_for_space_also_after_a_restart() {
+    let mut member = members(1, &["--max-wals=1", "--snapshot-count=10"]).remove(0);
+    member.run("").await;
+    while names(&member, "wal", ".wal").len() < 4 {
+        member.put_bytes("k", 1_400_000).await.unwrap();
+    }
+    member.maintenance().defragment(rpc::DefragmentRequest {}).await.unwrap();
+    let applied = member.status().await.raft_applied_index;
+    let is_recent = |snap: &PathBuf| {
+        let index = snap.file_stem().unwrap().to_str().unwrap().split_once('-').unwrap().1;
+        u64::from_str_radix(index, 16).unwrap() + 11 >= applied
+    };
+    member
+        .until("a snapshot", async || names(&member, "snap", ".snap").iter().any(is_recent))
+        .await;
+    member.put("k", "v").await.unwrap();
+    member.stop().await;
+    start(&mut member);
+    member.ready().await;
+    assert_eq!(names(&member, "wal", ".wal").len(), 4, "kept for members that may be behind");
+    std::fs::write(switch(&member), "").unwrap();
+    member.until("trimmed", async || names(&member, "wal", ".wal").len() <= 2).await;
+    member.restart("").await;
+}

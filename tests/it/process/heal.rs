@@ -6,7 +6,9 @@ use super::daemon::{Member, members, roles, single, start};
 use rusd::pb::etcdserverpb as rpc;
 use rusd::pb::etcdserverpb::alarm_request::AlarmAction;
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
+use std::time::Duration;
 
 const EXCHANGES: &str = "rusd_store_exchanges_total";
 const PLANT: &str = "apply-put=1*return->off";
@@ -90,7 +92,10 @@ async fn a_damaged_database_is_exchanged_while_its_member_runs_and_at_a_start() 
     let mut all = start(members(3, &["--experimental-initial-corrupt-check"]), "").await;
     put(&all[0]).await;
     let [leads, ..] = roles(&all).await;
-    fs::remove_file(database(&all[leads])).unwrap();
+    all[leads].maintenance().defragment(rpc::DefragmentRequest {}).await.unwrap();
+    let file = fs::OpenOptions::new().write(true).open(database(&all[leads])).unwrap();
+    file.write_all_at(&[0xff; 2 * 4096], 2 * 4096).unwrap();
+    drop(file);
     is_whole(&all, leads).await;
 
     all[leads].kill();
@@ -99,6 +104,37 @@ async fn a_damaged_database_is_exchanged_while_its_member_runs_and_at_a_start() 
     is_whole(&all, leads).await;
     let aside = fs::read(all[leads].data_dir().join("member/aside/db")).unwrap();
     assert_eq!(aside, b"what a disk has left");
+    assert!(all[leads].data_dir().join("member/aside-1/db").exists(), "the first repair's");
+}
+
+#[tokio::test]
+async fn low_space_deletes_only_stores_that_are_known_to_be_redundant() {
+    let mut all = with_first(3, PLANT).await;
+    let member_dir = all[0].data_dir().join("member");
+    fs::create_dir(member_dir.join("aside")).unwrap();
+    put(&all[1]).await;
+    is_whole(&all, 0).await;
+    all[0].kill();
+    all[0].start("disk-room=return");
+    all[0].until("deleted", async || !member_dir.join("aside").exists()).await;
+    assert!(member_dir.join("aside-1").exists());
+}
+
+#[tokio::test]
+async fn member_without_a_store_keeps_voting_while_no_peer_offers_one() {
+    let mut all = start(members(3, &[]), "").await;
+    put(&all[0]).await;
+    all.iter_mut().for_each(Member::kill);
+    fs::write(database(&all[0]), "what a disk has left").unwrap();
+    fs::write(database(&all[1]), "what a disk has left").unwrap();
+    all[..2].iter_mut().for_each(|member| member.start(""));
+    // Longer than a member whose engine has failed waits for an offer.
+    tokio::time::sleep(Duration::from_secs(70)).await;
+    for member in &all[..2] {
+        assert!(member.status().await.errors.concat().contains("the store is being exchanged"));
+    }
+    all[2].run("").await;
+    is_whole(&all, 0).await;
 }
 
 /// Stops a member whose log is then truncated in place, by one put. With `database_too` that file

@@ -1,42 +1,54 @@
-//! A leader whose disk does not finish a write. Its own callers hear of nothing before that has it,
-//! so it lets another lead, if that helps.
+//! Detects a disk that is slow to finish a write of the WAL, or hangs.
+//!
+//! Only a write that the others have finished counts: if all disks are slow, no member is better
+//! off than this one. The limits follow the election timeout, which is how an operator says how
+//! slow the disks may be.
 
 use super::RaftNode;
 use crate::log::Archive;
 use std::time::{Duration, Instant};
 
-/// From when on a leader's proposals wait for its disk no longer. They show whether those of the
-/// others are quicker.
-const PROPOSALS_WAIT_MAX: Duration = Duration::from_millis(400);
-/// From when on it hands over: with the next tick and an election that is within a second.
-pub(super) const STALL_MAX: Duration = Duration::from_millis(700);
-/// A member does so once in this time: where disks take turns in being slow, leaders should not.
-pub(super) const HANDOVER_INTERVAL_MIN: Duration = Duration::from_secs(60);
+/// Tenths of the election timeout after which a leader's proposals stop waiting for its disk. They
+/// show whether the disks of the others are faster.
+const PROPOSALS_WAIT_TENTHS: u32 = 4;
+/// Tenths of it after which the leader transfers its leadership. With the next tick and the
+/// election, that is still within the timeout after which an etcd leader would be replaced.
+pub(super) const TRANSFER_TENTHS: u32 = 7;
+/// A member does so once in this time: each new leader restarts all leases, so where disks take
+/// turns in being slow, leaders should not. A stalled disk is exempt.
+pub(super) const TRANSFER_INTERVAL_MIN: Duration = Duration::from_secs(60);
+/// A disk counts as stalled after the election timeout, and not before this. The member then turns
+/// clients away, which is worse than a slow response for those that know no other member.
+pub(super) const STALL_MIN: Duration = Duration::from_secs(2);
 
 impl<A: Archive, W, R> RaftNode<A, W, R> {
-    /// Whether proposals go although the disk has been at work for so long.
-    pub(super) fn proposes_despite(&self, stall: Duration) -> bool {
+    /// Whether proposals go to Raft although the current write has taken `elapsed`.
+    pub(super) fn proposes_despite(&self, elapsed: Duration) -> bool {
         self.standing.is_leader
             && !self.standing.is_alone
-            && stall >= PROPOSALS_WAIT_MAX
+            && elapsed >= self.election_timeout * PROPOSALS_WAIT_TENTHS / 10
             && !self.driver.is_saving()
     }
 
-    pub(super) fn hand_over_if_stalled(&mut self, now: Instant, stall: Duration) {
+    /// Takes note that the current write has taken `elapsed`, which is zero if there is none.
+    pub(super) fn check_stall(&mut self, now: Instant, elapsed: Duration) {
+        let is_outrun = self.driver.is_outrun();
+        self.is_stalled = is_outrun && elapsed >= self.election_timeout.max(STALL_MIN);
+
         let term = self.standing.term;
-        // One in this term has come to nothing.
-        let is_recent = |(of, at)| of < term && now < at + HANDOVER_INTERVAL_MIN;
+        // A transfer in this term has failed, and is tried again.
+        let is_recent = |(of, at)| of < term && now < at + TRANSFER_INTERVAL_MIN;
         if !self.standing.is_leader
-            || stall < STALL_MAX
+            || !is_outrun
+            || elapsed < self.election_timeout * TRANSFER_TENTHS / 10
             || self.handed_over.is_some_and(is_recent)
-            || !self.driver.is_outrun()
             || !self.driver.takes_proposals()
         {
             return;
         }
         let Some(to) = self.driver.successor() else { return };
         tracing::warn!(
-            took = ?stall,
+            took = ?elapsed,
             "transferee-member-id" = %to,
             "the disk does not finish a write of the log; handing leadership over"
         );

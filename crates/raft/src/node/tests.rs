@@ -3,6 +3,9 @@
 use super::*;
 use crate::driver::tests::{self as by_hand, NoArchive, Outside as Disk, node as driver};
 use rusd_base::clock::{Clock as _, SystemClock};
+use rusd_cluster::lifecycle::Event;
+
+const EVERYONE: [MemberId; 3] = [MemberId(1), MemberId(2), MemberId(3)];
 
 impl Outside for Disk {
     fn busy_since(&mut self) -> Option<Instant> {
@@ -91,12 +94,13 @@ fn an_idle_member_writes_its_commit_index_down_soon() {
 }
 
 /// Whether the leader of three hands over after its disk has stalled for so long, and those of so
-/// many others have as well. It last did so a while ago.
-fn hands_over(stall: Duration, stalled_others: usize, ago: Duration) -> bool {
+/// many others have as well. It last did so a while ago. The election timeout is in seconds.
+fn hands_over(stall: Duration, stalled_others: usize, ago: Duration, timeout: u64) -> bool {
     let mut others = by_hand::led(3);
     let then = SystemClock.now();
     let gone = Gone { proposer: |_| false, reader: |_| false };
-    let mut node = RaftNode::new(others.remove(0), gone, then);
+    let node = RaftNode::new(others.remove(0), gone, then);
+    let mut node = node.with_election_timeout(Duration::from_secs(timeout));
     node.handed_over = Some((1, then));
     let (now, mut disk) = (then + ago, Disk::default());
     disk.stalls = true;
@@ -109,18 +113,33 @@ fn hands_over(stall: Duration, stalled_others: usize, ago: Duration) -> bool {
         by_hand::run(&mut others[at], &mut theirs);
         theirs.mail.into_iter().for_each(|answer| node.step(answer).unwrap());
     }
-    node.hand_over_if_stalled(now, stall);
+    node.check_stall(now, stall);
+    node.follow_lifecycle(Lifecycle::default(), &EVERYONE);
     !node.driver.takes_proposals()
 }
 
 #[test]
 fn a_stalled_leader_hands_over_to_quicker_disks_once_a_minute() {
-    let (stall, minute) = (stalls::STALL_MAX, stalls::HANDOVER_INTERVAL_MIN);
-    assert!(hands_over(stall, 0, minute));
-    assert!(!hands_over(stall / 2, 0, minute));
-    assert!(!hands_over(stall, 0, minute / 2));
-    assert!(!hands_over(stall, 1, minute), "the quick one would get no vote");
-    assert!(!hands_over(stall, 2, minute));
+    let (stall, minute) = (Duration::from_millis(700), stalls::TRANSFER_INTERVAL_MIN);
+    assert!(hands_over(stall, 0, minute, 1));
+    assert!(!hands_over(stall / 2, 0, minute, 1));
+    assert!(!hands_over(stall, 0, minute / 2, 1));
+    assert!(!hands_over(stall, 1, minute, 1), "the quick one would get no vote");
+    assert!(!hands_over(stall, 2, minute, 1));
+}
+
+#[test]
+fn leadership_transfer_follows_the_election_timeout() {
+    let minute = stalls::TRANSFER_INTERVAL_MIN;
+    assert!(!hands_over(Duration::from_millis(3_400), 0, minute, 5));
+    assert!(hands_over(Duration::from_millis(3_500), 0, minute, 5));
+}
+
+#[test]
+fn hung_leader_transfers_leadership_however_recently_it_last_did() {
+    assert!(hands_over(stalls::STALL_MIN, 0, Duration::ZERO, 1));
+    assert!(!hands_over(stalls::STALL_MIN, 0, Duration::ZERO, 5));
+    assert!(!hands_over(10 * stalls::STALL_MIN, 2, Duration::ZERO, 1), "all disks hang");
 }
 
 /// The leader of three hands over to the second, and meanwhile gets so many proposals of so many
@@ -286,7 +305,7 @@ fn lost_log_withholds_votes_and_ends_the_member() {
         node.tick(trio.now, &mut disk).err().map(|error| (tick, error))
     });
     let (ticks, error) = ended.unwrap();
-    assert_eq!(ticks, lost_log::EXIT_TIMEOUTS * node.driver.election_ticks());
+    assert_eq!(ticks, log_loss::EXIT_TIMEOUTS * node.driver.election_ticks());
     assert!(error.contains("etcdctl member remove 2"), "{error}");
     assert_eq!(disk.mail, []);
 }
@@ -297,7 +316,101 @@ fn one_stray_heartbeat_does_not_end_the_member() {
     let stray = heartbeat_beyond_the_log(&trio.nodes[1]);
     assert!(trio.nodes[1].step(stray).is_err());
     (0..100).for_each(|_| trio.tick());
-    assert!(trio.nodes[1].lost_log.is_none());
+    assert!(trio.nodes[1].log_loss.is_none());
+}
+
+/// Whether the node responds to a request for its vote by member 3, whose log is no shorter.
+fn responds_to_vote(node: &mut TestNode, now: Instant) -> bool {
+    let (msg_type, mut disk) = (MessageType::MsgRequestPreVote as i32, Disk::default());
+    let vote = Message { msg_type, from: 3, to: 2, term: 99, ..Message::default() };
+    let context = Bytes::from_static(b"CampaignTransfer");
+    node.step(Message { index: 999, log_term: 98, context, ..vote }).unwrap();
+    while node.turn(now, 0, &mut disk).unwrap().is_some() {}
+    disk.mail.iter().any(|sent| sent.get_msg_type() == MessageType::MsgRequestPreVoteResponse)
+}
+
+#[test]
+fn lost_log_withholds_votes_after_its_leader_has_gone_and_after_a_restart() {
+    let mut trio = Trio::new();
+    let [_, node, restarted] = &mut trio.nodes[..] else { unreachable!() };
+    assert!(responds_to_vote(node, trio.now));
+    assert!(node.step(heartbeat_beyond_the_log(node)).is_err());
+    (0..1000).for_each(|_| assert!(node.tick(trio.now, &mut Disk::default()).is_ok()));
+    assert!(!responds_to_vote(node, trio.now));
+
+    restarted.resume_lost_entry(node.lost_entry().unwrap());
+    (0..1000).for_each(|_| assert!(restarted.tick(trio.now, &mut Disk::default()).is_ok()));
+    assert!(restarted.log_health().is_behind && !restarted.votes());
+}
+
+#[test]
+fn lost_log_votes_again_once_a_later_leader_has_sent_its_entries_and_not_before() {
+    let mut trio = Trio::new();
+    let proof = heartbeat_beyond_the_log(&trio.nodes[1]);
+    let node = &mut trio.nodes[1];
+    assert!(node.step(proof.clone()).is_err());
+    let mut later = Trio::new();
+    later.nodes[1].resume_lost_entry(node.lost_entry().unwrap());
+    for _ in 0..100 {
+        node.step(Message { term: proof.term + 1, from: 3, commit: 0, ..proof.clone() }).unwrap();
+        node.tick(trio.now, &mut Disk::default()).unwrap();
+    }
+    assert!(node.log_health().is_behind, "heartbeats bring no entries");
+
+    later.nodes[0].driver.transfer_leader(MemberId(3));
+    (0..2).for_each(|_| later.tick());
+    assert!(later.nodes[2].standing().is_leader && !later.nodes[1].log_health().is_behind);
+}
+
+#[test]
+fn lost_log_does_not_help_a_deposed_leader() {
+    let (mut trio, mut disk) = (Trio::new(), Disk::default());
+    let old = Message { commit: 0, ..heartbeat_beyond_the_log(&trio.nodes[1]) };
+    let node = &mut trio.nodes[1];
+    node.resume_lost_entry(Acknowledged { index: 99, term: old.term + 1 });
+    node.step(old).unwrap();
+    while node.turn(trio.now, 0, &mut disk).unwrap().is_some() {}
+    assert_eq!(disk.mail, []);
+}
+
+#[test]
+fn contradicted_commit_ends_the_member_only_if_the_leader_insists() {
+    let mut trio = Trio::new();
+    trio.write(0, 1);
+    let (index, term) = trio.nodes[1].driver.last_entry();
+    let append = |index, log_term, entries| {
+        let msg_type = MessageType::MsgAppend as i32;
+        Message { msg_type, from: 1, to: 2, term, index, log_term, entries, ..Message::default() }
+    };
+    let entry = |data: &[u8]| Entry { index, term, data: data.to_vec().into(), ..Entry::default() };
+    assert_eq!(trio.nodes[1].step(append(index - 1, term, vec![entry(&[7])])), Ok(()));
+    let other_payload = append(index - 1, term, vec![entry(b"other")]);
+    for contradiction in [other_payload, append(index, term - 1, Vec::new())] {
+        let refused = Err(Refused::AppendContradictsCommit);
+        assert_eq!(trio.nodes[1].step(contradiction.clone()), refused);
+        (0..100).for_each(|_| trio.tick());
+        assert!(!trio.nodes[1].log_health().is_behind);
+
+        let mut other = Trio::new();
+        other.write(0, 1);
+        let error = (0..100).find_map(|_| {
+            assert_eq!(other.nodes[1].step(contradiction.clone()), refused);
+            other.nodes[1].tick(other.now, &mut Disk::default()).err()
+        });
+        assert!(error.unwrap().contains("another history"));
+    }
+}
+
+#[test]
+fn leader_without_a_store_transfers_leadership_and_keeps_voting() {
+    let mut trio = Trio::new();
+    let repairing = Lifecycle::default().after(Event::StoreLost);
+    for _ in 0..10 {
+        trio.nodes[0].follow_lifecycle(repairing, &EVERYONE);
+        trio.nodes[2].follow_lifecycle(repairing, &EVERYONE);
+        trio.tick();
+    }
+    assert!(trio.nodes[1].standing().is_leader, "only two votes without a store can elect it");
 }
 
 #[test]

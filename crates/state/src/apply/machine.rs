@@ -229,6 +229,12 @@ impl Machine {
         self.damage.clone().or_else(|| self.backend.0.failure())
     }
 
+    /// Whether the engine has failed while the database file is intact, as far as is known. A start
+    /// would then rebuild the store.
+    pub fn is_rebuildable(&self) -> bool {
+        self.backend.0.failure().is_some() && self.flaw().is_none()
+    }
+
     /// Damage that a reader has met. Entries are applied until one needs what is damaged.
     pub fn flaw(&self) -> Option<BackendError> {
         self.backend.0.flaw()

@@ -5,6 +5,7 @@
 pub mod consistency_check;
 pub mod digest_log;
 mod entry;
+pub mod history_check;
 mod recovery;
 mod snapshot;
 mod store_ahead;
@@ -13,6 +14,7 @@ mod store_replacement;
 pub use entry::{Agreed, Changed, Done, EntryContent};
 pub use recovery::{Gap, Recovery};
 pub use snapshot::Point;
+pub use store_ahead::OTHER_HISTORY;
 pub use store_replacement::CatchUp;
 
 use crate::apply::{Effect, Event, Reply, TokenChange};

@@ -7,6 +7,9 @@
 use super::Replica;
 use rusd_pb::raftpb::Entry;
 
+/// Part of the reason for which such a store is given up. It may have writes that no other has.
+pub const OTHER_HISTORY: &str = "that are not the cluster's";
+
 /// The last entry that such a store has applied.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StoreAhead {
@@ -46,8 +49,8 @@ impl<W> Replica<W> {
         }
         (diverges && self.has_store).then(|| {
             format!(
-                "the database has applied entries up to {} (term {}) that are not the cluster's, \
-                 whose entry {} (term {}) is another",
+                "the database has applied entries up to {} (term {}) {OTHER_HISTORY}, whose \
+                 entry {} (term {}) is another",
                 ahead.index, ahead.term, entry.index, entry.term
             )
         })

@@ -31,17 +31,20 @@ use std::fs::{DirBuilder, File};
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use sync_watermark::{Broken, Promise, Reach};
 use zeros::Zeros;
 
 pub use inspect::{Inspected, inspect, read};
 pub use next_segment::Spare;
 pub use reader::WalReader;
-pub use release::{Released, Trimmer};
+pub use release::{MissingSegment, Released, Trimmer};
 
 /// Preallocated size of a segment; the one that passes it is cut (etcd v3.5.17
 /// `server/wal/wal.go` SegmentSizeBytes).
 const SEGMENT_BYTES: u64 = 64 * 1000 * 1000;
+/// A sync that takes longer is logged (etcd v3.5.17 `server/wal/wal.go` warnSyncDuration).
+const SLOW_SYNC: Duration = Duration::from_secs(1);
 /// Mode of the directories.
 const DIR_MODE: u32 = 0o700;
 /// Buffer capacity that is kept from one save to the next.
@@ -466,7 +469,11 @@ impl Wal {
             .and_then(|()| self.zeros.write(&self.tail.file, self.offset))
             .and_then(|()| self.tail.file.sync_data())
             .map_err(|e| self.tail.io(e));
-        metrics().wal_fsync.observe(begin.elapsed().as_secs_f64());
+        let took = begin.elapsed();
+        metrics().wal_fsync.observe(took.as_secs_f64());
+        if took > SLOW_SYNC {
+            tracing::warn!(?took, "expected-duration" = ?SLOW_SYNC, "slow fdatasync");
+        }
         result?;
         self.commit_durable = self.state.commit;
         if let Some(promise) = &self.promise

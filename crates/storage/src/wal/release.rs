@@ -4,10 +4,12 @@ use super::files::first_index;
 use super::reader::{Segment, Sparse};
 use super::record::{self, SNAPSHOT};
 use super::{Wal, WalError, io};
+use crate::file_times::is_unlinked;
+use crate::quarantine::unless_missing;
 use parking_lot::{Mutex, RwLock};
 use rusd_base::failpoint;
 use rusd_pb::raftpb::ConfState;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// A segment that the log has let go of. Its lock lasts as long as the value.
@@ -22,7 +24,7 @@ impl Released {
     pub fn remove(&self) -> Result<(), WalError> {
         let path = &self.segment.path;
         failpoint::io(failpoint::WAL_REMOVE).map_err(io(path))?;
-        std::fs::remove_file(path).map_err(io(path))?;
+        unless_missing(std::fs::remove_file(path)).map_err(io(path))?;
         super::files::sync_dir(&self.dir)?;
         tracing::info!(path = %path.display(), "purged a WAL segment");
         Ok(())
@@ -73,6 +75,15 @@ impl Wal {
     }
 }
 
+/// A segment of an open log that is no longer on the disk under its name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MissingSegment {
+    pub path: PathBuf,
+    /// The first index of the segments after it, which are all there. `None` if it is the one that
+    /// is being written.
+    pub intact_from: Option<u64>,
+}
+
 /// Lets go of a log's segments while others write it.
 #[derive(Clone, Debug)]
 pub struct Trimmer {
@@ -84,6 +95,22 @@ pub struct Trimmer {
 impl Trimmer {
     pub fn segments(&self) -> usize {
         self.segments.lock().len()
+    }
+
+    /// The directory of the segments.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// The newest segment that another program has deleted or replaced. Blocks.
+    pub fn find_missing(&self) -> Option<MissingSegment> {
+        let segments = self.segments.lock().clone();
+        let at = segments.iter().rposition(|segment| is_unlinked(&segment.file, &segment.path))?;
+        // The log may have let go of it meanwhile, or begun another.
+        let segments_now = self.segments.lock();
+        let at = segments_now.iter().position(|segment| Arc::ptr_eq(segment, &segments[at]))?;
+        let intact_from = segments_now.get(at + 1).and_then(|next| first_index(next));
+        Some(MissingSegment { path: segments_now[at].path.clone(), intact_from })
     }
 
     /// Lets go of the oldest segments, down to `keep` of them, that a log which begins at `index`

@@ -8,6 +8,7 @@ mod delayed_ping_ack;
 mod frame;
 mod handshake;
 mod keepalive;
+mod redirect;
 mod requests;
 mod socket;
 
@@ -35,10 +36,10 @@ use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
 /// A connection that has sent nothing for so long closes when its place is wanted. Until then it
@@ -307,8 +308,11 @@ async fn http2<A, S>(
     A: App,
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let app = shared.app.clone();
+    redirect::delay_settings(&shared.app).await;
+    let (app, first_call) = (shared.app.clone(), Arc::new(Notify::new()));
+    let (once, notify) = (Once::new(), first_call.clone());
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
+        once.call_once(|| notify.notify_one());
         if authority_debug()
             && let Some(authority) = request.uri().authority()
         {
@@ -335,7 +339,13 @@ async fn http2<A, S>(
     tokio::select! {
         _ = &mut serving => return,
         _ = stopping.wait_for(|stop| *stop) => {}
+        () = redirect::goaway_due(&shared.app, &first_call) => {}
     }
     serving.connection().graceful_shutdown();
+    // Open streams have no time limit until the listener stops.
+    tokio::select! {
+        _ = &mut serving => return,
+        _ = stopping.wait_for(|stop| *stop) => {}
+    }
     let _ = tokio::time::timeout(SHUTDOWN_GRACE, serving).await;
 }

@@ -1,0 +1,74 @@
+//! The member's published [`Lifecycle`]. Each part of the member reports the facts that it owns,
+//! and any thread may read the result or wait for a change.
+//!
+//! No actor is in between: the reports are needed most while a disk hangs, which may block any.
+
+use arc_swap::ArcSwap;
+use rusd_base::error::{Error, Result};
+use rusd_cluster::lifecycle::{CallKind, Event, Lifecycle, State};
+use rusd_obs::metrics::metrics;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// See the module.
+pub(crate) struct PublishedLifecycle {
+    /// Orders the reports, and wakes the tasks that wait. Reading it takes a lock.
+    changes: watch::Sender<Lifecycle>,
+    /// A copy for the checks of each call.
+    current: ArcSwap<Lifecycle>,
+}
+
+impl PublishedLifecycle {
+    pub(super) fn new() -> PublishedLifecycle {
+        export(Lifecycle::default());
+        PublishedLifecycle { changes: watch::Sender::default(), current: ArcSwap::default() }
+    }
+
+    pub(crate) fn get(&self) -> Lifecycle {
+        **self.current.load()
+    }
+
+    /// Applies an event. Returns whether it changed anything.
+    pub(super) fn report(&self, event: Event) -> bool {
+        let current = self.get();
+        current.after(event) != current
+            && self.changes.send_if_modified(|lifecycle| {
+                let before = std::mem::replace(lifecycle, lifecycle.after(event));
+                self.current.store(Arc::new(*lifecycle));
+                export(*lifecycle);
+                log_faults(before, *lifecycle);
+                *lifecycle != before
+            })
+    }
+
+    /// `Unhealthy` unless the member serves such calls now.
+    pub(crate) fn require(&self, kind: CallKind) -> Result<()> {
+        if self.get().rules().serves(kind) { Ok(()) } else { Err(Error::Unhealthy) }
+    }
+
+    /// Returns once `holds` does.
+    pub(crate) async fn wait_for(&self, holds: impl Fn(Lifecycle) -> bool) {
+        // The sender lives as long as `self`.
+        let _ = self.changes.subscribe().wait_for(|lifecycle| holds(*lifecycle)).await;
+    }
+
+    /// Returns once the member does not serve such calls.
+    pub(crate) async fn stops_serving(&self, kind: CallKind) {
+        self.wait_for(|lifecycle| !lifecycle.rules().serves(kind)).await;
+    }
+}
+
+fn export(lifecycle: Lifecycle) {
+    for state in State::ALL {
+        metrics().member_state.with_label_values(&[state.name()]).set(lifecycle.is(state).into());
+    }
+}
+
+fn log_faults(before: Lifecycle, after: Lifecycle) {
+    for state in after.faults().filter(|state| before.faults().all(|other| other != *state)) {
+        tracing::warn!(state = state.name(), "not serving clients: {}", state.description());
+    }
+    if before.faults().next().is_some() && after.faults().next().is_none() {
+        tracing::info!("serving clients again");
+    }
+}

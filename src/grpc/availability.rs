@@ -1,0 +1,64 @@
+//! What calls get from a member that cannot serve them (`rusd_cluster::lifecycle`).
+
+use crate::actors::published::Published;
+use http::{HeaderMap, HeaderName};
+use rusd_base::error::Error;
+use rusd_cluster::lifecycle::{CallKind, Lifecycle};
+use rusd_pb::methods::Method;
+use tonic::Status;
+use tonic::metadata::MetadataValue;
+
+/// Metadata with the client's version, which etcd's Go client sends with every call.
+pub(super) static CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
+/// The trailer that names the state for which a call was rejected.
+const STATE_TRAILER: &str = "rusd-member-state";
+/// The text by which etcd's Go client knows that a call has reached no server. Only after it does
+/// the client retry a write on another endpoint (etcd v3.5.17 `client/v3/retry.go`
+/// isSafeRetryMutableRPC). IMPORTANT: only for calls that have had no effect.
+const NOT_DELIVERED: &str = "there is no connection available";
+
+/// What a call needs at least. A range that is not serializable fails later, in its handler, with
+/// an error after which clients retry reads.
+pub(super) fn kind_of(method: &Method) -> CallKind {
+    match (method.service, method.name) {
+        ("etcdserverpb.Maintenance", "Status") | ("rusdpb.Stats" | "grpc.health.v1.Health", _) => {
+            CallKind::Diagnostic
+        }
+        ("etcdserverpb.Maintenance", "Snapshot") => CallKind::Snapshot,
+        ("etcdserverpb.KV", "Range" | "RangeStream")
+        | ("etcdserverpb.Cluster", "MemberList")
+        | ("etcdserverpb.Maintenance", "Hash" | "HashKV" | "Defragment") => CallKind::Local,
+        _ => CallKind::Replicated,
+    }
+}
+
+/// Rejects a call, before it has any effect, if the member does not serve its kind now.
+pub(super) fn admit(
+    lifecycle: Lifecycle,
+    kind: CallKind,
+    headers: &HeaderMap,
+) -> Result<(), Status> {
+    if lifecycle.rules().serves(kind) {
+        return Ok(());
+    }
+    let is_go_client = headers.contains_key(&CLIENT_API_VERSION);
+    let status = match is_go_client && lifecycle.redirects_clients() {
+        true => Status::unavailable(NOT_DELIVERED),
+        false => Error::Unhealthy.into(),
+    };
+    Err(with_state(status, lifecycle))
+}
+
+/// Returns the status that ends an open stream, once the member stops serving its kind.
+pub(super) async fn interrupt(shared: &Published, kind: CallKind) -> Status {
+    // A snapshot that was fit to be a backup when it began still is.
+    let kind = if kind == CallKind::Snapshot { CallKind::Local } else { kind };
+    shared.lifecycle().stops_serving(kind).await;
+    with_state(Error::Unhealthy.into(), shared.lifecycle().get())
+}
+
+fn with_state(mut status: Status, lifecycle: Lifecycle) -> Status {
+    let state = lifecycle.unready().unwrap_or(lifecycle.state());
+    status.metadata_mut().insert(STATE_TRAILER, MetadataValue::from_static(state.name()));
+    status
+}
