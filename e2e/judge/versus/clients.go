@@ -171,19 +171,19 @@ func (l *load) startWatcher(client *clientv3.Client) {
 
 // receive records the events of a watch until it ends.
 func (l *load) receive(responses clientv3.WatchChan, seen *watchLog) {
+	// It stays nil if the server cancels the watch, since clientv3 then just closes the channel.
+	var err error
 	for response := range responses {
-		err := response.Err()
-		if err != nil {
-			log.Printf("watch: %v", err)
-		}
+		err = response.Err()
 		l.history.record(func(h *history) {
 			for _, e := range response.Events {
 				seen.events = append(seen.events, event{versionOf(e.Kv), e.Type == mvccpb.DELETE, l.history.now()})
 			}
-			// A client that requires a leader expects this error. Any other surprises it.
-			if err != nil && l.watching.Err() == nil && !errors.Is(err, rpctypes.ErrNoLeader) {
-				h.cancelledWatches++
-			}
 		})
+	}
+	log.Printf("a watch has ended: %v", err)
+	// A client that requires a leader expects this error. Any other end surprises it.
+	if l.watching.Err() == nil && !errors.Is(err, rpctypes.ErrNoLeader) {
+		l.history.record(func(h *history) { h.cancelledWatches++ })
 	}
 }

@@ -5,9 +5,11 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"io"
 	"log"
 	"os"
+	"runtime/debug"
 	"strings"
 	"time"
 
@@ -78,6 +80,13 @@ func snapshotRevision(snapshot []byte, dir string) (revision int64, err error) {
 	if _, err := file.Write(database); err != nil {
 		return 0, err
 	}
+	// bbolt panics on a corrupt page, or reads beyond its mapping.
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("bbolt: %v", cause)
+		}
+	}()
 	db, err := bolt.Open(file.Name(), 0o600, &bolt.Options{ReadOnly: true})
 	if err != nil {
 		return 0, err

@@ -56,7 +56,7 @@ func (l *load) useLease(client *clientv3.Client, _ int) {
 	if !ok {
 		return
 	}
-	ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(l.leasing), l.electionTimeout*5/2)
+	ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(l.leasing), 3*l.electionTimeout)
 	defer cancel()
 	stream, err := pb.NewLeaseClient(client.ActiveConnection()).LeaseKeepAlive(ctx)
 	for err == nil && sleepUnless(ctx.Done(), leaseInterval) {

@@ -55,7 +55,7 @@ type cluster struct {
 
 func (c *cluster) member(number int) *member { return c.members[number-1] }
 
-// start returns when all members serve, the users and the old value exist, and firstLeader leads.
+// start returns when all members serve, the users and the old value exist, and the last member leads.
 func (c *cluster) start() {
 	size := c.schedule.members
 	c.router = newRouter()
@@ -82,7 +82,7 @@ func (c *cluster) start() {
 		m.admin = c.connect(rootUser, m)
 	}
 	c.populate()
-	step.Must(harness.Poll(patience, func() error { return c.moveLeader(c.member(firstLeader)) }))
+	step.Must(harness.Poll(patience, func() error { return c.moveLeader(c.member(size)) }))
 }
 
 func (c *cluster) newMember(number int, initialCluster string) *member {
@@ -202,17 +202,17 @@ func sleepUnless(done <-chan struct{}, duration time.Duration) (slept bool) {
 }
 
 // attempt retries a step of a fault that another fault may prevent. The outcome notes it if the step is given up.
-func (c *cluster) attempt(what string, timeout time.Duration, try func() error) (succeeded bool) {
+func (c *cluster) attempt(what string, timeout time.Duration, try func() error) {
 	const retryInterval = 100 * time.Millisecond
 	for deadline := time.Now().Add(timeout); ; {
 		err := try()
 		if err == nil {
 			log.Printf("did %s", what)
-			return true
+			return
 		}
 		if time.Now().After(deadline) || !c.sleep(retryInterval) {
-			c.history.record(func(h *history) { h.notes = append(h.notes, fmt.Sprintf("could not %s: %v", what, err)) })
-			return false
+			c.history.note("could not %s: %v", what, err)
+			return
 		}
 	}
 }

@@ -10,13 +10,15 @@ type count string
 
 // These count wrong results. rusd may have none.
 const (
-	lostWrites      count = "Lost writes"
-	staleReads      count = "Stale reads"
-	wrongEvents     count = "Missed, repeated or wrong events"
-	locksHeldTwice  count = "Locks held twice"
-	earlyLeases     count = "Leases that ended early"
-	avoidablyStale  count = "Stale backups from a member that could reach a quorum"
-	wrongData       count = "Corrupt or diverged data"
+	lostWrites     count = "Lost writes"
+	staleReads     count = "Stale reads"
+	wrongEvents    count = "Missed, repeated or wrong events"
+	locksHeldTwice count = "Locks held twice"
+	earlyLeases    count = "Leases that ended early"
+	avoidablyStale count = "Stale backups from a member that could reach a quorum"
+	wrongData      count = "Corrupt or diverged data"
+	failedStarts   count = "Members that panicked or cannot start"
+	// failedToRecover is the only one that an overloaded machine can cause.
 	failedToRecover count = "Failures to recover"
 )
 
@@ -42,7 +44,7 @@ const (
 
 var (
 	wrongResultCounts = []count{
-		lostWrites, staleReads, wrongEvents, locksHeldTwice, earlyLeases, avoidablyStale, wrongData, failedToRecover,
+		lostWrites, staleReads, wrongEvents, locksHeldTwice, earlyLeases, avoidablyStale, wrongData, failedStarts, failedToRecover,
 	}
 	availabilityCounts = []count{
 		failedCalls, longestWriteGap, longestSilence, cancelledWatches, lateLeases, lostSessions, staleBackups, failedBackups,
@@ -92,6 +94,8 @@ type outcome struct {
 	Errors map[string]int
 	// Notes are the steps of faults that could not be taken.
 	Notes []string
+	// SchedulingDelay is the mean time by which the clients' timers were late.
+	SchedulingDelay time.Duration
 	// Aborted is why the schedule could not be played to its end, if so.
 	Aborted string
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"regexp"
 	"syscall"
 	"time"
 
@@ -95,16 +96,25 @@ func rollBack(c *cluster, target *member) {
 	target.suspendRestarts()
 	c.sleep(startTime)
 	leader.Signal(syscall.SIGCONT)
-	heard := c.attempt("see the target hear from the leader", 2*c.callTimeout(), func() error {
-		if !target.Alive() {
-			return nil
-		}
-		return target.follows(leader)
-	})
-	if heard {
+	if c.awaitProofOfLoss(target) {
 		leader.stop(syscall.SIGKILL)
 		defer leader.resume()
 	}
 	third.resume()
 	c.awaitFaultsEnd()
+}
+
+// proofOfLoss matches what etcd and rusd log when a leader's commit index is beyond their own log.
+var proofOfLoss = regexp.MustCompile(`tocommit|commit.*(beyond|behind|past)`)
+
+// awaitProofOfLoss reads the member's log often, since rusd goes on to fetch the lost entries within milliseconds.
+func (c *cluster) awaitProofOfLoss(m *member) bool {
+	const readInterval = 2 * time.Millisecond
+	for deadline := time.Now().Add(c.callTimeout()); time.Now().Before(deadline); time.Sleep(readInterval) {
+		if proofOfLoss.MatchString(m.LogText()) {
+			return true
+		}
+	}
+	c.history.note("%s did not log that it has lost entries, so the leader was left running", m.Name)
+	return false
 }

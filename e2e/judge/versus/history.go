@@ -132,6 +132,10 @@ func (r *recorder) violate(kind count, format string, args ...any) {
 	r.record(func(h *history) { h.violations = append(h.violations, violationf(kind, format, args...)) })
 }
 
+func (r *recorder) note(format string, args ...any) {
+	r.record(func(h *history) { h.notes = append(h.notes, fmt.Sprintf(format, args...)) })
+}
+
 // lease returns the log of a lease, which it creates if need be.
 func (h *history) lease(id int64) *leaseLog {
 	if h.leases[id] == nil {

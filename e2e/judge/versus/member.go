@@ -125,12 +125,3 @@ func (m *member) status() (*pb.StatusResponse, error) {
 	m.admin.ActiveConnection().ResetConnectBackoff()
 	return m.maintenance().Status(ctx, &pb.StatusRequest{})
 }
-
-// follows returns nil if the member reports the given leader.
-func (m *member) follows(leader *member) error {
-	status, err := m.status()
-	if err == nil && status.Leader != leader.id {
-		err = fmt.Errorf("the leader of %s is %x, not %s", m.Name, status.Leader, leader.Name)
-	}
-	return err
-}

@@ -6,6 +6,7 @@ import (
 	"log"
 	"os"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -15,15 +16,14 @@ import (
 	"rusd/e2e/step"
 )
 
-const (
-	// startsToGiveUp is the number of restarts, with no fault left, that shows that a member cannot start.
-	startsToGiveUp = 4
-	// logTailLines is the number of lines by which a violation quotes a member's log.
-	logTailLines = 2
-)
+// startsToGiveUp is the number of restarts, with no fault left, that shows that a member cannot start.
+const startsToGiveUp = 4
+
+var errCannotStart = errors.New("cannot start")
 
 // play plays a schedule on a cluster of one server. It takes over this process's network and mount namespaces.
-func play(s schedule, server, etcdutl, dir string) (result outcome) {
+// awaitOpponent returns when the other server's cluster has started too.
+func play(s schedule, server, etcdutl, dir string, awaitOpponent func()) (result outcome) {
 	// Servers and gRPC would send their requests for the hosts' addresses to a proxy.
 	for _, name := range []string{"http_proxy", "https_proxy", "all_proxy"} {
 		os.Unsetenv(name)
@@ -32,11 +32,13 @@ func play(s schedule, server, etcdutl, dir string) (result outcome) {
 	c := &cluster{schedule: s, server: server, etcdutl: etcdutl, dir: dir, history: newRecorder(), faultsEnded: make(chan struct{})}
 	log.SetFlags(log.Ltime | log.Lmicroseconds | log.LUTC)
 	log.Printf("times in violations count from now: %v", s)
+	var schedulingDelay func() time.Duration
 	err := step.Try(func() {
 		step.During("start", c.start)
+		awaitOpponent()
+		schedulingDelay = measureSchedulingDelay()
 		clients := startLoad(c)
-		// Leases of every age exist by then.
-		time.Sleep(time.Second + 2*s.electionTimeout)
+		c.warmUp()
 		c.playFaults()
 		clients.endLeasing()
 		if s.losesOnlyCopy() {
@@ -50,7 +52,29 @@ func play(s schedule, server, etcdutl, dir string) (result outcome) {
 		return outcome{Aborted: err.Error()}
 	}
 	c.history.record(func(h *history) { result = evaluate(s, h) })
+	result.SchedulingDelay = schedulingDelay()
 	return result
+}
+
+// measureSchedulingDelay returns a function that gives the mean time by which timers have been late since this call.
+func measureSchedulingDelay() func() time.Duration {
+	const interval = 50 * time.Millisecond
+	var wakeups atomic.Int64
+	began := time.Now()
+	go func() {
+		for ; ; time.Sleep(interval) {
+			wakeups.Add(1)
+		}
+	}()
+	return func() time.Duration { return max(0, time.Since(began)/time.Duration(max(1, wakeups.Load()))-interval) }
+}
+
+// warmUp elects firstLeader and lets the clients work. A leader checks its quorum once per election timeout, and the
+// faults begin shortly after a check. That is the worst time: a leader that is cut off then goes on for longest.
+func (c *cluster) warmUp() {
+	const timeAfterCheck = 400 * time.Millisecond
+	step.Must(harness.Poll(patience, func() error { return c.moveLeader(c.member(firstLeader)) }))
+	time.Sleep(2*c.electionTimeout + timeAfterCheck)
 }
 
 // playFaults returns when all faults have been taken away.
@@ -87,20 +111,22 @@ func (c *cluster) restartWithoutFiles(clients *load) {
 
 // awaitRecovery requires that all members serve again, that the short leases end, and that the watchers catch up.
 func (c *cluster) awaitRecovery(clients *load) {
-	require := func(kind count, err error) {
-		if err != nil {
-			c.history.violate(kind, "%v", err)
+	require := func(err error) {
+		if errors.Is(err, errCannotStart) {
+			c.history.violate(failedStarts, "%v", err)
+		} else if err != nil {
+			c.history.violate(failedToRecover, "%v", err)
 		}
 	}
 	for _, m := range c.members {
 		if m.needsReplacement {
-			require(failedToRecover, c.replace(m))
+			require(c.replace(m))
 		}
 	}
 	var serving []*member
 	for _, m := range c.members {
 		err := c.awaitServing(m)
-		if require(failedToRecover, err); err == nil {
+		if require(err); err == nil {
 			serving = append(serving, m)
 		}
 	}
@@ -109,7 +135,7 @@ func (c *cluster) awaitRecovery(clients *load) {
 		return
 	}
 	recovered := c.history.now()
-	require(failedToRecover, c.awaitHistory(func(h *history) error {
+	require(c.awaitHistory(func(h *history) error {
 		if len(h.writes) == 0 || h.writes[len(h.writes)-1].sent < recovered {
 			return errors.New("no put succeeds")
 		}
@@ -120,7 +146,7 @@ func (c *cluster) awaitRecovery(clients *load) {
 	}))
 	clients.stop()
 	revision := c.readStores(serving)
-	require(wrongEvents, c.awaitHistory(func(h *history) error {
+	require(c.awaitHistory(func(h *history) error {
 		for _, w := range h.watches {
 			if w.revision() < revision {
 				return fmt.Errorf("a watcher stays at revision %d of %d", w.revision(), revision)
@@ -150,9 +176,9 @@ func (c *cluster) awaitServing(m *member) error {
 		case m.startsAfter(began) >= startsToGiveUp:
 			m.suspendRestarts()
 			m.WaitExit(restartDelay)
-			return fmt.Errorf("%s cannot start; its log ends: %s", m.Name, m.LogTail(logTailLines))
+			return fmt.Errorf("%s %w; its log ends: %s", m.Name, errCannotStart, m.LogTail(1))
 		case time.Since(began) > patience:
-			return fmt.Errorf("%s does not serve: %w; its log ends: %s", m.Name, err, m.LogTail(logTailLines))
+			return fmt.Errorf("%s does not serve: %w; its log ends: %s", m.Name, err, m.LogTail(1))
 		}
 	}
 }
@@ -196,7 +222,7 @@ func (c *cluster) readStores(members []*member) (revision int64) {
 func (c *cluster) checkLogs() {
 	for _, m := range c.members {
 		if _, after, found := strings.Cut(m.LogText(), "panicked at "); found {
-			c.history.violate(failedToRecover, "%s panicked at %.300s", m.Name, after)
+			c.history.violate(failedStarts, "%s panicked at %.300s", m.Name, after)
 		}
 		if line := harness.AlarmIn(m.Log); line != "" && !c.has(damaging) {
 			c.history.violate(wrongData, "%s logged %s", m.Name, line)

@@ -73,7 +73,10 @@ func (r run) describe() (lines []string) {
 			cells = append(cells, fmt.Sprintf("%s: %s", c, versusCell(c, r.etcd.Counts, r.rusd.Counts)))
 		}
 	}
-	lines = []string{"etcd / rusd: " + strings.Join(cells, "; ")}
+	lines = []string{"etcd / rusd: " + strings.Join(cells, "; ") + fmt.Sprintf(" [%v %v]", r.etcd.SchedulingDelay, r.rusd.SchedulingDelay)}
+	if r.isVoid() {
+		lines = append(lines, "void: "+r.whyVoid())
+	}
 	for _, c := range wrongResultCounts {
 		if wrong := r.etcd.Counts[c]; wrong > 0 {
 			lines = append(lines, fmt.Sprintf("etcd: %s: %.0f: %.200s", c, wrong, r.etcd.Examples[c]))
@@ -83,9 +86,6 @@ func (r run) describe() (lines []string) {
 }
 
 func (o outcome) remarks(server string) (lines []string) {
-	if o.Aborted != "" {
-		lines = append(lines, server+": aborted: "+o.Aborted)
-	}
 	for _, note := range o.Notes {
 		lines = append(lines, server+": "+note)
 	}

@@ -2,6 +2,7 @@ package versus
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -17,6 +18,8 @@ const (
 	serverVariable = "VERSUS_SERVER"
 	dirVariable    = "VERSUS_DIR"
 	outcomeFile    = "outcome.json"
+	// startedFile shows the other child that it need not wait for this one's cluster any longer.
+	startedFile = "started"
 	// childTimeout bounds a run in which each wait takes all of its patience.
 	childTimeout = 15 * time.Minute
 )
@@ -79,7 +82,17 @@ func playAsChild(s schedule, etcdutl string) bool {
 	if dir == "" {
 		return false
 	}
-	result := play(s, os.Getenv(serverVariable), etcdutl, dir)
+	announceStart := func() { step.Must(os.WriteFile(filepath.Join(dir, startedFile), nil, 0o644)) }
+	result := play(s, os.Getenv(serverVariable), etcdutl, dir, func() {
+		announceStart()
+		step.Must(harness.Poll(2*patience, func() error {
+			if started, _ := filepath.Glob(filepath.Join(dir, "..", "*", startedFile)); len(started) < 2 {
+				return errors.New("the other cluster has not started")
+			}
+			return nil
+		}))
+	})
+	announceStart()
 	step.Must(os.WriteFile(filepath.Join(dir, outcomeFile), step.Get(json.MarshalIndent(result, "", "  ")), 0o644))
 	return true
 }

@@ -13,6 +13,11 @@ func TestJudge(t *testing.T) {
 	longGap := runWith(counts{longestWriteGap: 1}, counts{longestWriteGap: 5})
 	noBackups := runWith(nil, counts{failedBackups: 12})
 	aborted := run{etcd: outcome{Aborted: "no port"}, rusd: outcome{Counts: counts{failedCalls: 60}}}
+	stuck := runWith(nil, counts{failedToRecover: 1})
+	overloaded := func(r run) run {
+		r.rusd.SchedulingDelay = overloadDelay
+		return r
+	}
 	const passes, repeats = "passes", "repeats"
 	for _, test := range []struct {
 		name, schedule string
@@ -37,7 +42,12 @@ func TestJudge(t *testing.T) {
 		{"aborted", "", []run{aborted}, repeats},
 		{"aborted runs confirm nothing", "", []run{aborted, manyFailed, manyFailed}, repeats},
 		{"aborted, then played", "", []run{aborted, even}, passes},
-		{"always aborted", "", []run{aborted, aborted, aborted}, "Not played"},
+		{"always aborted", "", []run{aborted, aborted, aborted}, "No verdict: etcd: no port"},
+		{"failure to recover", "", []run{stuck}, string(failedToRecover)},
+		{"failure to recover under overload", "", []run{overloaded(stuck)}, repeats},
+		{"wrong result under overload", "", []run{overloaded(runWith(nil, counts{lostWrites: 1}))}, string(lostWrites)},
+		{"more late leases of more", "", []run{runWith(counts{lateLeases: 20, allLeases: 25}, counts{lateLeases: 45, allLeases: 60})}, passes},
+		{"more late leases of as many", "", []run{runWith(counts{lateLeases: 20, allLeases: 60}, counts{lateLeases: 45, allLeases: 60})}, repeats},
 	} {
 		failures, needsRun := judge(mustParse(t, test.schedule), test.runs)
 		got := strings.Join(failures, "\n")

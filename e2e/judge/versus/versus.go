@@ -88,7 +88,7 @@ func playAll(r *runner, schedules []namedSchedule, jobs int, verbose bool) (fail
 		defer mu.Unlock()
 		repeats += len(runs) - 1
 		// Later runs take place only if rusd looked worse, so the first is the fair sample.
-		if first := slices.IndexFunc(runs, func(r run) bool { return !r.aborted() }); first >= 0 {
+		if first := slices.IndexFunc(runs, func(r run) bool { return !r.isVoid() }); first >= 0 {
 			total.add(s.schedule, runs[first])
 		}
 		printVerdict(s, runs, failures, time.Since(start), verbose)
