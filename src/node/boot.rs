@@ -142,6 +142,7 @@ fn recover(config: &Config, ask: &dyn Ask, given_up: Option<String>) -> Result<B
         restart_log_at_database(&dir, open_log(config, found)?, &checked)?;
         (found, checked) = check(&dir)?;
     }
+    found.lend_space(&dir.member()).map_err(|error| error.to_string())?;
     let snapshot_index = checked.plan.beginning.index;
     let is_database_ahead = checked.plan.is_database_ahead;
     let (engine, mut state, mut recovery) = match &given_up {

@@ -212,3 +212,24 @@ async fn wal_beyond_max_wals_is_given_up_for_space_also_after_a_restart() {
     member.until("trimmed", async || names(&member, "wal", ".wal").len() <= 2).await;
     member.restart("").await;
 }
+
+#[tokio::test]
+async fn start_without_free_space_takes_some_from_the_wal_each_time() {
+    let mut member = cluster(1).await.remove(0);
+    let revision = member.put("k", "v").await.unwrap();
+    let segment = names(&member, "wal", ".wal").remove(0);
+    let length = || std::fs::metadata(&segment).unwrap().len();
+    std::fs::write(switch(&member), "").unwrap();
+    for _ in 0..2 {
+        member.stop().await;
+        let before = length();
+        start(&mut member);
+        member.ready().await;
+        assert_eq!(member.status().await.header.unwrap().revision, revision);
+        assert!(length() < before);
+    }
+    free(&member);
+    takes_puts(&member).await;
+    member.restart("").await;
+    assert_eq!(length(), 64_000_000);
+}

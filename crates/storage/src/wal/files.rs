@@ -78,11 +78,11 @@ pub(super) fn preallocate(file: &File, path: &Path, size: u64) -> Result<(), Wal
     }
 }
 
-/// Whether the file has disk blocks for `size` bytes.
-pub(super) fn is_allocated(file: &File, size: u64) -> bool {
+/// Bytes of the file for which it has disk blocks.
+pub(super) fn allocated_bytes(file: &File) -> u64 {
     /// The unit of `st_blocks`.
     const BLOCK_BYTES: u64 = 512;
-    file.metadata().is_ok_and(|found| found.len().min(found.blocks() * BLOCK_BYTES) >= size)
+    file.metadata().map_or(0, |found| found.len().min(found.blocks() * BLOCK_BYTES))
 }
 
 pub(super) fn create_segment(path: &Path, size: u64) -> Result<File, WalError> {

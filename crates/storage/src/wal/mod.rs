@@ -4,6 +4,7 @@ mod files;
 #[cfg(test)]
 mod fuzz;
 mod inspect;
+mod lend;
 mod next_segment;
 mod reader;
 mod record;
@@ -16,7 +17,7 @@ mod zeros;
 
 use crate::space;
 use files::{
-    create_segment, is_allocated, is_segment, keep_broken, preallocate, remove_prepared,
+    allocated_bytes, create_segment, is_segment, keep_broken, preallocate, remove_prepared,
     segment_name, sync_dir,
 };
 use parking_lot::{Mutex, RwLock};
@@ -259,12 +260,12 @@ impl Wal {
     fn resume_sized(found: Inspected, segment_bytes: u64) -> Result<Wal, WalError> {
         let Inspected { dir, metadata, hard_state, end: (_, offset), torn, files, .. } = found;
         let Some(tail) = files.last().cloned() else { return Err(WalError::Missing(dir)) };
-        // On a full disk, space that is given back may not be had again.
-        let keeps_space = !torn
-            && !space::has_room(&dir, segment_bytes, 0)
-            && is_allocated(&tail.file, segment_bytes)
-            && !inspect::is_dirty(&tail, offset)?;
         remove_prepared(&dir)?;
+        // On a full disk, space that is given back may not be had again, and there is no more.
+        let is_full = !space::has_room(&dir, segment_bytes, 0);
+        let allocated = if is_full { allocated_bytes(&tail.file) } else { segment_bytes };
+        let allocated = allocated.min(segment_bytes).max(offset);
+        let keeps_space = is_full && !torn && !inspect::is_dirty(&tail, offset)?;
         if torn {
             tracing::warn!(
                 path = %tail.path.display(),
@@ -277,7 +278,7 @@ impl Wal {
             // Behind the tail there may be parts of writes that never finished. They were never
             // acknowledged; left there, they would follow a later, shorter write.
             tail.file.set_len(offset).map_err(|e| tail.io(e))?;
-            preallocate(&tail.file, &tail.path, segment_bytes.max(offset))?;
+            preallocate(&tail.file, &tail.path, allocated)?;
         }
         tail.file.sync_all().map_err(|e| tail.io(e))?;
         Ok(Wal {
@@ -285,14 +286,14 @@ impl Wal {
             metadata,
             state: hard_state,
             segments: Arc::new(Mutex::new(files)),
-            zeros: Zeros::new(&tail.file, offset, segment_bytes),
+            zeros: Zeros::new(&tail.file, offset, allocated.min(segment_bytes)),
             tail,
             offset,
             crc: found.crc,
             written: 0,
             commit_durable: hard_state.commit,
             segment_bytes,
-            spare: Arc::new(Spare::new(&dir, segment_bytes)),
+            spare: Arc::new(Spare::new(&dir, segment_bytes).with_allocated(allocated)),
             no_fsync: false,
             promise: None,
             sparse: found.reader.sparse,

@@ -23,6 +23,8 @@ pub struct Spare {
     bytes: u64,
     /// Where the log ends in its last segment.
     offset: AtomicU64,
+    /// Bytes by which that segment is allocated short, after a start on a full disk.
+    shortfall: AtomicU64,
     /// Held while it is made.
     file: Mutex<Option<File>>,
     /// Whether `file` has one, for readers that must not wait.
@@ -31,8 +33,18 @@ pub struct Spare {
 
 impl Spare {
     pub(super) fn new(dir: &Path, bytes: u64) -> Spare {
-        let (offset, file, is_ready) = Default::default();
-        Spare { dir: dir.to_owned(), bytes, offset, file, is_ready }
+        let (offset, shortfall, file, is_ready) = Default::default();
+        Spare { dir: dir.to_owned(), bytes, offset, shortfall, file, is_ready }
+    }
+
+    /// For a log whose last segment has only so many bytes allocated.
+    pub(super) fn with_allocated(self, bytes: u64) -> Spare {
+        Spare { shortfall: self.bytes.saturating_sub(bytes).into(), ..self }
+    }
+
+    /// Bytes of the last segment that are written, or were never allocated.
+    fn used_bytes(&self) -> u64 {
+        self.offset.load(Ordering::Relaxed) + self.shortfall.load(Ordering::Relaxed)
     }
 
     /// The log has come so far in its last segment.
@@ -43,7 +55,7 @@ impl Spare {
     /// Bytes that the log can write without allocating.
     fn reserved_bytes(&self) -> u64 {
         let next = if self.is_ready.load(Ordering::Relaxed) { self.bytes } else { 0 };
-        self.bytes.saturating_sub(self.offset.load(Ordering::Relaxed)) + next
+        self.bytes.saturating_sub(self.used_bytes()) + next
     }
 
     /// Whether the reserved space is nearly used up.
@@ -60,7 +72,7 @@ impl Spare {
     /// Makes it, if it is time. False if there is no room; other errors meet the log at its cut.
     pub fn prepare(&self) -> bool {
         let mut file = self.file.lock();
-        if file.is_some() || self.offset.load(Ordering::Relaxed) < self.bytes / 2 {
+        if file.is_some() || self.used_bytes() < self.bytes / 2 {
             return true;
         }
         // Without a next segment the member is down, so then it may take the last of the disk.
@@ -77,6 +89,7 @@ impl Spare {
     pub(super) fn take(&self) -> Result<File, WalError> {
         let mut file = self.file.lock();
         self.reached(0);
+        self.shortfall.store(0, Ordering::Relaxed);
         self.is_ready.store(false, Ordering::Relaxed);
         // Who needs room may have removed it.
         let prepared = file.take().filter(|_| self.dir.join(NEXT_SEGMENT).exists());
