@@ -63,6 +63,7 @@ fn main() {
                 1
             }
         },
+        Command::Salvage(options) => rusd_tools::salvage::run(&options),
         Command::Du(options) => rusd_tools::du::run(&options),
         Command::Top(options) => rusd_tools::top::run(&options),
         Command::History(history) => rusd_tools::history::run(&history),

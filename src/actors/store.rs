@@ -4,6 +4,7 @@
 mod agreement;
 mod compaction;
 mod healing;
+mod self_repair;
 mod tree;
 mod verification;
 
@@ -148,8 +149,8 @@ impl StoreActor {
         }
     }
 
-    /// Has repairs compare the donor's history, and mark the stores in `member_dir` that they make
-    /// redundant.
+    /// Has repairs compare the donor's history, use the files in `member_dir` if there is no donor,
+    /// and mark the stores that they make redundant.
     pub(crate) fn guarding_history(
         mut self,
         guard: Arc<HistoryGuard>,

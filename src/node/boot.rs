@@ -95,7 +95,9 @@ pub fn boot(config: &Config, ask: &dyn Ask) -> Result<Booted, String> {
     let booted = match storeless::outvoted(config) {
         Some(reason) => recover(config, ask, Some(reason)),
         None => recover(config, ask, None).or_else(|refusal| match storeless::damage(config) {
-            Some(damage) => recover(config, ask, Some(damage)).map_err(|_| refusal),
+            Some(damage) => recover(config, ask, Some(damage)).map_err(|_| {
+                format!("{refusal}. Restore a backup, or save what is intact with rusd salvage")
+            }),
             None => Err(refusal),
         }),
     };

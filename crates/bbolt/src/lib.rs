@@ -23,6 +23,7 @@ mod incremental;
 mod page;
 mod prefetch;
 mod reader;
+mod salvage;
 mod source;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -36,6 +37,7 @@ pub use incremental::{Disk, GrowError, Grower, Growth, Pin, Pins, RowChange, Set
 pub use page::Meta;
 pub use prefetch::Prefetcher;
 pub use reader::{Bucket, Cursor, Db, Direction, Item, Walk};
+pub use salvage::Salvaged;
 pub use source::Source;
 pub use writer::{FIRST_PAGE, Plan, WriteError, Writer};
 

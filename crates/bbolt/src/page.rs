@@ -90,6 +90,11 @@ fn has_gap(run: &[u8], header: &Header) -> bool {
         && u32_at(run, HEADER_BYTES + 4) as usize == usize::from(header.count) * ELEMENT_BYTES + 1
 }
 
+/// Whether a run of pages ends with the sign of a checksum, undamaged.
+pub(super) fn is_sealed(run: &[u8]) -> bool {
+    run.ends_with(&SUMMED)
+}
+
 /// Whether a run of pages is what was written, as far as its checksum tells; etcd writes none.
 pub(super) fn is_intact(run: &[u8], header: &Header) -> bool {
     let Some((rest, end)) = run.split_last_chunk::<SUM_BYTES>() else { return true };

@@ -13,7 +13,7 @@ use bytes::Bytes;
 pub(super) const LEVELS_MAX: usize = 32;
 /// Bytes of one page with the pages that belong to it: far more than the largest rows that etcd
 /// takes, and the most memory that one page may ask for.
-const RUN_BYTES_MAX: u64 = 512 << 20;
+pub(super) const RUN_BYTES_MAX: u64 = 512 << 20;
 /// Enough of a page for its header or a whole meta page.
 const META_READ_BYTES: usize = 80;
 

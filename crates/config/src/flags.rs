@@ -484,6 +484,9 @@ pub const USAGE: &str = "Usage:
   rusd check DATA-DIR | SNAPSHOT-FILE | --endpoints URLS
     Check a stopped member, a snapshot or a running cluster. rusd check-data is an alias.
 
+  rusd salvage DATA-DIR | DATABASE-FILE OUTPUT
+    Write a valid snapshot of what is intact in a damaged database, and list what is lost.
+
   rusd top [--once] [--endpoints URLS]
     Show which clients and keys load a cluster.
 

@@ -22,7 +22,7 @@ pub mod record;
 mod restore_point;
 pub mod save;
 pub mod show;
-mod snapshot_file;
+pub mod snapshot_file;
 mod state;
 pub mod target;
 #[cfg(test)]

@@ -29,6 +29,7 @@ pub mod size;
 mod store;
 #[cfg(test)]
 mod testing;
+pub mod unverified;
 mod version_chain;
 mod versions;
 pub mod watch;

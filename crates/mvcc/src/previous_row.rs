@@ -22,6 +22,7 @@ impl Reader {
             cache_newest_row(&shared, key, published);
             shared.cache.get(found.revision).or_else(|| shared.row(found.revision).ok())
         });
+        let row = row.filter(|row| !crate::unverified::is_marked(row));
         // Checked last, since a compaction may have trimmed the index meanwhile.
         row.filter(|_| (shared.compact_revision()..=published).contains(&revision))
     }

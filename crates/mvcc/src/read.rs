@@ -30,6 +30,11 @@ impl std::fmt::Debug for Reader {
     }
 }
 
+fn verified(response: rpc::RangeResponse) -> std::result::Result<rpc::RangeResponse, ReadError> {
+    crate::unverified::reject(&response.kvs)?;
+    Ok(response)
+}
+
 impl Reader {
     pub(crate) fn new(slot: Arc<Slot>) -> Self {
         Self { slot }
@@ -96,7 +101,7 @@ impl Reader {
 
     /// [`Reader::range`] without counting it.
     pub fn range_of_txn(&self, request: &rpc::RangeRequest) -> Result<rpc::RangeResponse> {
-        self.read(request, |shared, current| shared.range(request, current, &[]))
+        self.read(request, |shared, current| verified(shared.range(request, current, &[])?))
     }
 
     /// [`Reader::range`], but a long answer is read while it is sent.
@@ -105,7 +110,9 @@ impl Reader {
         self.read(request, |shared, current| {
             match Listing::new(&self.slot, shared, shared.select(request, current)?)? {
                 Ok(listing) => Ok(Listed::Long(Box::new(listing))),
-                Err(selected) => Ok(Listed::Whole(shared.finish(request, selected, &[])?)),
+                Err(selected) => {
+                    verified(shared.finish(request, selected, &[])?).map(Listed::Whole)
+                }
             }
         })
     }

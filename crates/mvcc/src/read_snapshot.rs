@@ -38,7 +38,8 @@ impl Moment {
 
     /// The rows of these versions. Reads the disk.
     pub(super) fn rows(&self, versions: &[KeyVersion]) -> Result<Vec<Bytes>, BackendError> {
-        self.shared.rows(&*self.rows, versions, self.len, |_| None)
+        let rows = self.shared.rows(&*self.rows, versions, self.len, |_| None)?;
+        crate::unverified::reject(&rows).map(|()| rows)
     }
 
     /// Has the rows read as they are now, so that the disk need not keep what they were when the

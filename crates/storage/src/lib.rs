@@ -10,8 +10,9 @@
 //!   removed and made again, loudly. That is possible since a segment of the log is let go of only
 //!   when the file and a `.snap` that cover it are durable.
 //! * Damage in the log or in the file is found by checksums and named with its place, and a start
-//!   that meets it ends, unless it is the file's and there are members to take a store from. Only a
-//!   torn tail of the log's last segment is cut off, and only if it was never synced.
+//!   that meets it ends, unless it is the file's and can be repaired, by `salvage.rs` or with
+//!   another member's store. Only a torn tail of the log's last segment is cut off, and only if it
+//!   was never synced.
 
 pub mod check;
 pub mod checkpoint;
@@ -28,6 +29,7 @@ pub mod markers;
 pub mod ownership;
 pub mod pairing;
 pub mod quarantine;
+pub mod salvage;
 pub mod snap;
 pub mod space;
 pub mod startup;

@@ -7,6 +7,7 @@ use crate::grpc_proxy_args::{self, GrpcProxyConfig};
 use crate::help;
 use crate::history::args::{self as history, History};
 use crate::pflag::Stop;
+use crate::salvage::{self, SalvageOptions};
 use crate::top::{self, TopOptions};
 use jiff::tz::TimeZone;
 use rusd_base::clock::{Clock, SystemClock};
@@ -39,6 +40,8 @@ pub enum Command {
     },
     /// Ask the members of a cluster how they are.
     CheckCluster(ConnectOptions),
+    /// Write a snapshot of what is intact in a damaged database.
+    Salvage(SalvageOptions),
     /// Show what fills a store.
     Du(Box<DuOptions>),
     /// Show what loads a cluster.
@@ -64,6 +67,7 @@ pub fn parse(args: &[String], env: &[(String, String)], default_host: DefaultHos
     let rest = args.get(2..).unwrap_or_default();
     let (parsed, usage_error_code) = match args.get(1).map(String::as_str) {
         Some("check" | "check-data") => (check::parse(rest, env).map(Command::from), UNCHECKED),
+        Some("salvage") => (salvage::parse(rest).map(Command::Salvage), salvage::FAILED),
         Some("du") => (du::parse(rest, env).map(Box::new).map(Command::Du), 1),
         Some("top") => (top::parse(rest, env).map(Box::new).map(Command::Top), 1),
         Some("gateway") => {

@@ -4,7 +4,7 @@ use crate::Command;
 use rusd_config::flags::USAGE;
 
 /// Every command, and `--version`, which people also try as one.
-pub const COMMANDS: [&str; 12] = [
+pub const COMMANDS: [&str; 13] = [
     "check",
     "check-data",
     "du",
@@ -15,6 +15,7 @@ pub const COMMANDS: [&str; 12] = [
     "history save",
     "history show",
     "history undo",
+    "salvage",
     "top",
     "--version",
 ];

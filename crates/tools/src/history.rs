@@ -62,7 +62,7 @@ fn stop() -> io::Result<impl Future<Output = ()>> {
 }
 
 /// Answers go to the output, notes and progress to the error stream.
-struct Terminal(Bar);
+pub(crate) struct Terminal(pub(crate) Bar);
 
 impl Write for Terminal {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

@@ -1,6 +1,6 @@
-//! rusd's commands other than the server: `check`, `du`, `top`, `history` and `gateway`, and the
-//! command line that chooses among them. They parse arguments, print, and return an exit code. They
-//! never start a member or write to a member's data directory.
+//! rusd's commands other than the server: `check`, `salvage`, `du`, `top`, `history` and `gateway`,
+//! and the command line that chooses among them. They parse arguments, print, and return an exit
+//! code. They never start a member or write to a member's data directory.
 
 pub mod check;
 mod command;
@@ -13,6 +13,7 @@ pub mod grpc_proxy_args;
 mod help;
 pub mod history;
 pub mod pflag;
+pub mod salvage;
 pub mod srv_discovery;
 pub mod top;
 

@@ -4,15 +4,17 @@
 //! has met damage is given up when another member offers a sound one: until then it answers rightly
 //! or not at all, and the others' may be damaged, too. A task fetches the offer. Once this member's
 //! log commits what that has, the checkpointer makes a machine of it, as of a leader's snapshot.
+//! If nobody offers one, the member repairs its own file where it can (`self_repair.rs`).
 
 use super::StoreActor;
+use super::self_repair::{self, NotRepaired};
 use crate::actors::checkpointer::Replacement;
 use crate::actors::history_guard::HistoryGuard;
 use crate::actors::messages::ToLeaseKeeper;
 use crate::actors::rt;
 use actix::{Addr, AsyncContext, Context, Handler, Message};
 use rusd_base::ids::MemberId;
-use rusd_base::pinned_path;
+use rusd_base::{pinned_path, threads};
 use rusd_cluster::advice;
 use rusd_cluster::members::Member;
 use rusd_cluster::space::Quorum;
@@ -22,6 +24,7 @@ use rusd_rafthttp::stores::{Fetched, NotFetched, Stores};
 use rusd_state::replica::OTHER_HISTORY;
 use rusd_state::replica::history_check::Verdict;
 use rusd_storage::quarantine;
+use rusd_storage::salvage::Fidelity;
 use std::time::{Duration, Instant};
 
 /// Pauses between attempts: doubled from the first to the last.
@@ -31,6 +34,9 @@ const RETRY_MAX: Duration = Duration::from_secs(8);
 /// can do without it: a start rebuilds the engine. Any other waits, and votes, for as long as it
 /// takes.
 const NO_OFFER_MAX: Duration = Duration::from_secs(60);
+
+/// Why a member that is alone exits without a store.
+const NO_DONOR: &str = "there is no other member. Restore a backup, or see rusd salvage --help";
 
 #[derive(Default)]
 enum Stage {
@@ -54,6 +60,8 @@ pub(super) struct Healing {
     donors: Vec<MemberId>,
     /// The last donor's log was shown to be of this member's history.
     is_same_history: bool,
+    /// The member's own file was found to be beyond repair.
+    is_beyond_repair: bool,
 }
 
 impl Healing {
@@ -74,6 +82,8 @@ enum Fetch {
     Compared(MemberId, Verdict),
     Offered,
     Ended(Result<Fetched, NotFetched>),
+    /// A repair of the member's own file has ended. It was tried since no store came.
+    Repaired(Result<Fetched, NotRepaired>, NotFetched),
 }
 
 /// Asks one member after another. `Foreign` only if all are that, `NoOffer` if none has offered.
@@ -130,13 +140,15 @@ impl StoreActor {
 
     pub(super) fn gave_up(&mut self, reason: String) {
         let reason = pinned_path::resolve(&reason).into_owned();
-        if self.others().is_empty() {
+        if self.others().is_empty() && self.replica.state.machine.is_rebuildable() {
             rt::fatal(&reason);
         }
         self.shared.publish_given_up(Some(reason.clone()));
         tracing::error!(reason, "gave up the store: no client is served until another is here");
         metrics().store_damaged.set(1);
-        self.healing.since = Some(self.pace.clock.now());
+        // The file may have been changing during the last attempt.
+        (self.healing.since, self.healing.is_beyond_repair) = (Some(self.pace.clock.now()), false);
+        self.healing.retry_at = None;
     }
 
     /// Takes the next step, if the store needs one.
@@ -177,9 +189,38 @@ impl StoreActor {
         Stage::Fetching
     }
 
+    /// No store has come. Repairs the member's own file if that may help.
+    fn begin_repairing(&mut self, no_store: NotFetched, ctx: &mut Context<Self>) {
+        let is_wrong = !self.healing.donors.is_empty()
+            || self.snapshots.outvoted.read().is_some()
+            || self.shared.given_up().is_some_and(|why| why.contains(OTHER_HISTORY));
+        let is_due = !is_wrong
+            && !self.healing.is_beyond_repair
+            && !matches!(no_store, NotFetched::Failed(_));
+        let Some((_, member_dir)) = self.history.as_ref().filter(|_| is_due) else {
+            return self.failed(&no_store);
+        };
+        // Stores that are compared must be equal, and a peer may yet have the lost values.
+        let fidelity = if self.others().is_empty() { Fidelity::Keys } else { Fidelity::Exact };
+        let (snap_dir, shared, to) = (member_dir.join("snap"), self.shared.clone(), ctx.address());
+        let runtime = self.snapshots.stores.runtime().clone();
+        self.healing.stage = Stage::Fetching;
+        drop(threads::blocking(move || {
+            let give_up = || {
+                // Fails only if the actor has ended.
+                let _ = runtime.block_on(to.send(Fetch::Offered));
+            };
+            let repaired = self_repair::repair(&snap_dir, shared.member_id, fidelity, give_up);
+            to.do_send(Fetch::Repaired(repaired, no_store));
+        }));
+    }
+
     fn exchange(&mut self, fetched: Fetched, ctx: &mut Context<Self>) -> Stage {
-        // A leader's snapshot has come first.
-        if self.replica.has_store() || fetched.index < self.snapshots.trigger.index() {
+        // A leader's snapshot has come first. The log goes on from the member's own file in any
+        // case, which may lack snapshots that were only asked for.
+        let is_own = fetched.donor == self.shared.member_id;
+        let index_min = if is_own { 0 } else { self.snapshots.trigger.index() };
+        if self.replica.has_store() || fetched.index < index_min {
             return Stage::Idle;
         }
         // IMPORTANT: the database file is never ahead of what the log durably commits.
@@ -195,11 +236,16 @@ impl StoreActor {
     }
 
     pub(super) fn not_exchanged(&mut self, error: &str, ctx: &mut Context<Self>) {
+        if self.others().is_empty() {
+            self.end_without_store(error);
+        }
+        self.healing.is_beyond_repair = true;
         self.failed(&NotFetched::Failed(error.to_owned()));
         self.replica.not_exchanged().into_iter().for_each(|told| self.take(told, ctx));
     }
 
     fn failed(&mut self, error: &NotFetched) {
+        let is_alone = self.others().is_empty();
         let (now, healing) = (self.pace.clock.now(), &mut self.healing);
         healing.pause = (healing.pause * 2).clamp(RETRY_MIN, RETRY_MAX);
         healing.retry_at = Some(now + healing.pause);
@@ -209,6 +255,7 @@ impl StoreActor {
             && self.shared.disk().quorum() != Quorum::NeedsMember;
         match (error, waited) {
             (NotFetched::Foreign, None) => return,
+            (NotFetched::Foreign, Some(_)) if is_alone => self.end_without_store(NO_DONOR),
             (NotFetched::Foreign, Some(_)) if may_exit => {
                 self.end_without_store("no other member is a rusd that gives its own")
             }
@@ -271,7 +318,21 @@ impl Handler<Fetch> for StoreActor {
             Fetch::Ended(Ok(fetched)) => self.healing.stage = self.exchange(fetched, ctx),
             Fetch::Ended(Err(error)) => {
                 self.healing.stage = Stage::Idle;
-                self.failed(&error);
+                self.begin_repairing(error, ctx);
+            }
+            Fetch::Repaired(Ok(repaired), _) => {
+                // The old file has nothing that the new one lacks.
+                self.healing.is_same_history = true;
+                self.healing.stage = self.exchange(repaired, ctx);
+            }
+            Fetch::Repaired(Err(NotRepaired::Retry(why)), _) => {
+                self.healing.stage = Stage::Idle;
+                self.failed(&NotFetched::Failed(format!("repairing the database file: {why}")));
+            }
+            Fetch::Repaired(Err(NotRepaired::Impossible(why)), no_store) => {
+                tracing::warn!(reason = why, "the database file cannot be repaired by itself");
+                (self.healing.stage, self.healing.is_beyond_repair) = (Stage::Idle, true);
+                self.failed(&no_store);
             }
         });
     }

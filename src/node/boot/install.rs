@@ -78,6 +78,10 @@ impl Installer {
     /// The entry that a store has reached, unless this log has another one there.
     fn index_in_log(&self, path: &Path) -> Result<u64> {
         let (index, term) = import::position(&File::open(path)?)?;
+        let (first, _) = self.log.bounds();
+        if index + 1 < first {
+            return Err(format!("it ends at entry {index}, and the log begins at {first}").into());
+        }
         // The log may begin right behind it.
         let there = self.log.entries(index, index + 1, u64::MAX).unwrap_or_default();
         if there.iter().any(|entry| entry.term != term) {

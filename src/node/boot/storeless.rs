@@ -1,5 +1,5 @@
-//! A start without the store: the member votes, and takes another's as a running one would. Its own
-//! files stay as they are until that is there; an empty engine stands in for them.
+//! A start without the store: the member votes, and takes another's or repairs its own as a running
+//! one would. Its files stay as they are until then; an empty engine stands in for them.
 
 use super::engine::{open_at, options};
 use super::preflight::Preflight;
@@ -12,6 +12,7 @@ use rusd_storage::datadir::DataDir;
 use rusd_storage::engine::Engine;
 use rusd_storage::import;
 use rusd_storage::markers::Outvoted;
+use rusd_storage::salvage::{Fidelity, Repair};
 use rusd_storage::wal::{Metadata, Wal};
 use std::fs::File;
 use std::io::ErrorKind;
@@ -64,16 +65,27 @@ pub(super) fn damage(config: &Config) -> Option<String> {
     Some(format!("{}: {what}", path.display()))
 }
 
+/// Whether a member that is alone can repair its database file, which must have the entries up to
+/// `required_index`.
+fn is_repairable(dir: &DataDir, required_index: u64) -> bool {
+    let is_repairable = |file| {
+        let is_old = import::consistent_index(file).is_ok_and(|index| index < required_index);
+        !is_old && Repair::plan(file, Fidelity::Keys).is_ok()
+    };
+    Outvoted::of(dir.member()).read().is_none() && dir.database().is_some_and(is_repairable)
+}
+
 /// The members as of the commit index, with an empty machine that was given up for `reason`. Fails
-/// with that reason if there is no other member.
+/// with that reason if there is no other member, and the database file cannot be repaired.
 pub(super) fn recover(
     config: &Config,
     dir: &DataDir,
     metadata: Metadata,
-    Preflight { state: Agreed { cluster, .. }, recovery, .. }: Preflight,
+    Preflight { state: Agreed { cluster, .. }, recovery, plan, .. }: Preflight,
     reason: &str,
 ) -> Result<(Arc<Engine>, Agreed, Recovery), String> {
-    if cluster.members().iter().all(|member| member.id == metadata.node_id) {
+    let is_alone = cluster.members().iter().all(|member| member.id == metadata.node_id);
+    if is_alone && !is_repairable(dir, plan.required_index) {
         return Err(reason.to_owned());
     }
     dir.remove_old_engines().map_err(|error| error.to_string())?;

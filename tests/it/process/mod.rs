@@ -46,6 +46,7 @@ mod refusals;
 mod release;
 mod restart;
 mod s3_mock;
+mod self_repair;
 mod settings;
 mod snapshot;
 mod stats;

@@ -57,7 +57,7 @@ impl Pass {
         }
         let mut batches = vec![Vec::new(); self.members.len()];
         let (mut through, mut bytes, mut reading) = (self.to, 0, self.from);
-        let (mut events, mut failed) = (0, None);
+        let (mut events, mut failed, mut lost) = (0, None, None);
         let low = revision_key(Revision { main: self.from.max(0), sub: 0 });
         let high = revision_key(Revision { main: self.to + 1, sub: 0 });
         let shared = arc_swap::Guard::into_inner(reader.shared());
@@ -89,6 +89,9 @@ impl Pass {
                     batches[at as usize].push(Arc::clone(event));
                 }
             });
+            if event.is_some() && !delete && crate::unverified::is_marked(row) {
+                lost = Some(revision);
+            }
             events += usize::from(event.is_some());
             bytes += event.map_or(0, |event| event.encoded().len());
             ControlFlow::Continue(())
@@ -96,7 +99,8 @@ impl Pass {
         if let Some(damage) = failed {
             return Err(damage);
         }
-        let compacted = shared.compact_revision();
+        // Watchers that would get a lost value are cancelled as if it were compacted.
+        let compacted = shared.compact_revision().max(lost.map_or(i64::MIN, |lost| lost + 1));
         let is_piece = through < self.to && bytes >= PIECE_BYTES;
         Ok(Outcome { number: self.number, through, compacted, batches, is_piece })
     }

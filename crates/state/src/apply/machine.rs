@@ -267,6 +267,8 @@ impl Machine {
         };
         let result = match answer {
             Ok(_) if std::mem::take(&mut self.full) => Err(Error::NoSpace),
+            // The entry is applied all the same, as it may have been before the value was lost.
+            Ok(reply) if reply.has_unverified_row() => Err(Error::Corrupt),
             Ok(reply) => Ok(reply),
             Err(error) => {
                 self.store.rollback();

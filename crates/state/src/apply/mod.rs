@@ -59,6 +59,29 @@ pub enum Reply {
 }
 
 impl Reply {
+    /// Whether it would hand a client a value that may be wrong (`mvcc::unverified`).
+    fn has_unverified_row(&self) -> bool {
+        use rpc::response_op::Response;
+        use rusd_mvcc::unverified::reject;
+        fn in_txn(txn: &rpc::TxnResponse) -> bool {
+            txn.responses.iter().flat_map(|op| &op.response).any(|response| match response {
+                Response::ResponseRange(range) => reject(&range.kvs).is_err(),
+                Response::ResponsePut(put) => reject([&put.prev_kv]).is_err(),
+                Response::ResponseDeleteRange(delete) => reject(&delete.prev_kvs).is_err(),
+                Response::ResponseTxn(txn) => in_txn(txn),
+            })
+        }
+        match self {
+            Reply::Range(range) => reject(&range.kvs).is_err(),
+            Reply::Put(put) => reject([&put.prev_kv]).is_err(),
+            Reply::DeleteRange(delete) => reject(&delete.prev_kvs).is_err(),
+            Reply::Txn(txn) => in_txn(txn),
+            _ => false,
+        }
+    }
+}
+
+impl Reply {
     /// Bytes of the answer on the wire, before the edge fills in the rest of its header.
     pub fn encoded_len(&self) -> usize {
         match self {
