@@ -19,6 +19,7 @@ pub const BUGS: &[Bug] = &[
     Bug::CutLogTrusted,
     Bug::ReadsWithoutStore,
     Bug::AppliedOtherwise,
+    Bug::LostEntryForgotten,
 ];
 
 /// What is wrong.
@@ -60,4 +61,6 @@ pub enum Bug {
     /// members must find themselves: it is a violation if they take more than a second, or do not
     /// heal.
     AppliedOtherwise,
+    /// A restart forgets the proof that the log has lost entries.
+    LostEntryForgotten,
 }

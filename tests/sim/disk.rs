@@ -166,6 +166,13 @@ impl Disk {
         reach(log.records.len()).keeps(&reach(log.promised))
     }
 
+    /// What was cut off is gone without a trace, as when the whole disk is rolled back.
+    pub fn forget_promise(&self) {
+        let log = &mut *self.log();
+        log.cut_off.clear();
+        log.promised = log.records.len();
+    }
+
     /// Somebody has found what was cut off.
     pub fn put_back(&self) {
         let log = &mut *self.log();

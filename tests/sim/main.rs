@@ -13,7 +13,8 @@ mod users;
 mod world;
 
 use bug::{BUGS, Bug};
-use plan::{DAMAGE_FROM, Plan};
+use plan::{DAMAGE_FROM, LIFECYCLE_FROM, Plan};
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -50,6 +51,7 @@ struct Total {
     removed: usize,
     permitted: usize,
     refused: usize,
+    states: BTreeSet<&'static str>,
 }
 
 impl Total {
@@ -67,6 +69,7 @@ impl Total {
         self.removed += report.members.1;
         self.permitted += report.permissions.0;
         self.refused += report.permissions.1;
+        self.states.extend(&report.states);
     }
 
     /// Whether something of every kind happened.
@@ -267,6 +270,7 @@ fn a_commit_before_its_entries_is_found() {
 fn damaged_stores_are_exchanged_and_cut_logs_refused() {
     let total = play(DAMAGE_FROM, SEEDS / 2, None).unwrap();
     assert!(total.exchanged > 0 && total.cut_logs > 0, "{total:?}");
+    assert!(total.states.contains("repairing"), "{total:?}");
 }
 
 #[test]
@@ -283,4 +287,18 @@ fn a_cut_log_that_is_trusted_is_found() {
 #[test]
 fn a_read_without_a_store_is_found() {
     finds(Bug::ReadsWithoutStore, DAMAGE_FROM, |plan| !plan.users, &["stale read"]);
+}
+
+#[test]
+fn lifecycles_keep_the_invariants_with_full_disks_and_rolled_back_logs() {
+    let total = play(LIFECYCLE_FROM, SEEDS, None).unwrap();
+    let expected = ["disk-stalled", "log-behind", "out-of-space", "serving", "starting"];
+    assert_eq!(total.states, BTreeSet::from(expected));
+}
+
+#[test]
+fn a_forgotten_loss_of_entries_is_found() {
+    let kinds = ["leader completeness", "log matching", "lost write", "another history"];
+    let rolls_back = |plan: Plan| plan.founders == 3 && !plan.snapshots && !plan.churn;
+    finds(Bug::LostEntryForgotten, LIFECYCLE_FROM, rolls_back, &kinds);
 }

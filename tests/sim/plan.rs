@@ -6,6 +6,8 @@ use rusd_testkit::{TestRng, mix};
 const SALT: u64 = 0x70_6c_61_6e;
 /// From this seed on disks are damaged.
 pub const DAMAGE_FROM: u64 = 1_000_000;
+/// From this seed on they run out of space or are rolled back instead.
+pub const LIFECYCLE_FROM: u64 = 2_000_000;
 
 /// See the module.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,15 +30,18 @@ pub struct Plan {
     pub gathers: bool,
     /// Stores become unreadable, and logs are cut.
     pub damage: bool,
+    /// Disks run out of space, and logs are rolled back.
+    pub lifecycle: bool,
 }
 
 impl Plan {
     /// The same for a seed each time.
     pub fn of(seed: u64) -> Plan {
         let mut chance = TestRng::new(mix(seed ^ SALT));
-        let damage = seed >= DAMAGE_FROM;
+        let damage = (DAMAGE_FROM..LIFECYCLE_FROM).contains(&seed);
         Plan {
             damage,
+            lifecycle: seed >= LIFECYCLE_FROM,
             founders: [if damage { 3 } else { 1 }, 3, 3, 3, 5][chance.below(5) as usize],
             snapshots: chance.one_in(4),
             churn: chance.one_in(3),

@@ -4,6 +4,7 @@
 use super::{Env, Life};
 use rusd_base::error::Error;
 use rusd_base::ids::MemberId;
+use rusd_cluster::lifecycle::CallKind;
 use rusd_cluster::members::{Members, PeerChange, publish_request};
 use rusd_pb::raftpb::ConfChange;
 use rusd_raft::node::Proposal;
@@ -24,7 +25,8 @@ impl Life {
 
     /// Whether clients may come: its name is published, and it votes.
     pub fn serves(&self) -> bool {
-        self.serving && self.may_be_read() && !self.node.standing().is_learner
+        let is_available = self.lifecycle.rules().serves(CallKind::Replicated);
+        self.serving && is_available && self.may_be_read() && !self.node.standing().is_learner
     }
 
     /// Wants a change of members.

@@ -3,6 +3,7 @@
 mod access;
 mod healing;
 mod leases;
+mod lifecycle;
 mod log_writer;
 mod membership;
 mod snapshots;
@@ -21,6 +22,7 @@ use crate::bug::Bug;
 use crate::disk::{Disk, Engine, State};
 use bytes::Bytes;
 use rusd_base::ids::MemberId;
+use rusd_cluster::lifecycle::Lifecycle;
 use rusd_mvcc::Looked;
 use rusd_mvcc::watch::{Outcome, StreamId, Watchers};
 use rusd_pb::raftpb::Message;
@@ -145,6 +147,7 @@ pub struct Life {
     remotes: BTreeSet<u64>,
     /// It has published its name, and serves clients since.
     serving: bool,
+    lifecycle: Lifecycle,
     next_reads: Vec<(u64, u64)>,
     watchers: Watchers,
     /// See [`draw`].

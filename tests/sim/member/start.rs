@@ -7,6 +7,7 @@ use super::{ELECTION_TICKS, Life};
 use crate::bug::Bug;
 use crate::disk::{Disk, Engine};
 use rusd_base::ids::MemberId;
+use rusd_cluster::lifecycle::Lifecycle;
 use rusd_cluster::members::{Member as Listed, Members};
 use rusd_cluster::state::Cluster;
 use rusd_cluster::v2::Time;
@@ -153,6 +154,7 @@ impl Life {
             peers: BTreeSet::new(),
             remotes,
             serving: false,
+            lifecycle: Lifecycle::default(),
             next_reads: Vec::new(),
             watchers,
             drawn: mix(facts.seed ^ mix(id ^ facts.life << 32)),

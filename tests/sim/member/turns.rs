@@ -158,7 +158,7 @@ impl Life {
         self.flush(env)
     }
 
-    pub(super) fn flush(&mut self, env: &mut Env<'_>) -> Result<(), String> {
+    pub fn flush(&mut self, env: &mut Env<'_>) -> Result<(), String> {
         self.settle_timeout();
         let (now, applied) = (env.now, self.applied);
         while let Some(deeds) =

@@ -33,6 +33,9 @@ impl World {
             self.damage(id);
             return Ok(());
         }
+        if self.plan.lifecycle && self.chance.one_in(3) {
+            return self.lifecycle_fault(any, &ids);
+        }
         match self.chance.below(12) {
             0 | 1 => self.crash(id),
             2 => {
@@ -114,6 +117,7 @@ impl World {
         // An engine that a start has made from a snapshot is not kept here, and so is lost whole.
         let is_kept = life.has_store() && Arc::ptr_eq(&life.engine(), &node.engine);
         node.applied_before = if is_kept { life.applied } else { 0 };
+        node.lost_entry = life.lost_entry().filter(|_| self.bug != Some(Bug::LostEntryForgotten));
         node.incarnation += 1;
         node.busy_until = 0;
         node.behind_until = 0;
@@ -153,7 +157,8 @@ impl World {
         let (damaged, applied_before) = (node.damaged, node.applied_before);
         let facts = Facts { seed, life, snapshots, ties, gathers, bug, damaged, applied_before };
         let now = self.start + Duration::from_micros(node.clock.at(self.now));
-        let (life, done) = Life::start(id, &node.disk, &node.engine, facts, remotes, now)?;
+        let (mut life, done) = Life::start(id, &node.disk, &node.engine, facts, remotes, now)?;
+        node.lost_entry.into_iter().for_each(|entry| life.resume_lost_entry(entry));
         let (applied, members) = (life.applied, life.members());
         let members = members.conf_state();
         if life.members().is_removed(MemberId(id)) {
@@ -180,6 +185,7 @@ impl World {
             node.slow_disk = false;
             node.next_save_fails = false;
             node.disk_full_until = 0;
+            node.out_of_space_until = 0;
             self.start(id)?;
         }
         self.clients.rest();

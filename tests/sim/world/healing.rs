@@ -104,9 +104,10 @@ impl World {
         };
         let wanted = wanted.filter(|_| self.net.connects(id, other));
         let came = wanted.and_then(|index_min| self.life_mut(other)?.offer(index_min));
+        let has_lifecycle = self.has_lifecycles();
         self.with(id, |life, env| {
             life.exchange(came, env);
-            life.transfer_to(other, env)
+            if has_lifecycle { life.flush(env) } else { life.transfer_to(other, env) }
         })
     }
 

@@ -6,6 +6,7 @@ mod deeds;
 mod faults;
 mod healing;
 mod history;
+mod lifecycle;
 mod members;
 mod watchers;
 
@@ -19,6 +20,7 @@ use crate::net::Net;
 use crate::plan::Plan;
 use rusd_mvcc::watch::StreamId;
 use rusd_pb::raftpb::{ConfState, Message};
+use rusd_raft::node::Acknowledged;
 use rusd_testkit::{TestRng, mix};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -88,6 +90,10 @@ struct Node {
     applied_before: u64,
     /// No save succeeds until then.
     disk_full_until: u64,
+    /// Its disk has no free space until then, beyond what its log has reserved.
+    out_of_space_until: u64,
+    /// The marker of a log that has lost entries.
+    lost_entry: Option<Acknowledged>,
     clock: Clock,
     /// It has begun a log; until then it has to ask others who the members are.
     joined: bool,
@@ -148,6 +154,8 @@ pub struct Report {
     pub members: (usize, usize),
     /// What was done, and refused, while authentication was on.
     pub permissions: (usize, usize),
+    /// The states of the lifecycle that members were in.
+    pub states: BTreeSet<&'static str>,
     /// What was violated, if anything.
     pub violation: Option<String>,
 }
@@ -179,6 +187,9 @@ pub struct World {
     newest_member: u64,
     exchanged: u64,
     cut_logs: u64,
+    states: BTreeSet<&'static str>,
+    /// No further log is to be rolled back.
+    rolled_back: bool,
     /// Who has applied which entry in another way, and when.
     planted: Option<(u64, u64, u64)>,
     safe: bool,
@@ -212,6 +223,7 @@ fn play(mut world: World) -> Report {
         damage: (world.exchanged, world.cut_logs),
         members: world.checks.members.count(),
         permissions: world.checks.permissions.count(),
+        states: world.states,
         violation,
     }
 }
@@ -248,6 +260,8 @@ impl World {
             newest_member: plan.founders,
             exchanged: 0,
             cut_logs: 0,
+            states: BTreeSet::new(),
+            rolled_back: false,
             planted: None,
             safe: false,
             loud: false,
@@ -326,6 +340,7 @@ impl World {
                     })?;
                 }
                 if self.is_free(id) {
+                    self.follow_lifecycle(id);
                     let leader = self.life(id).map_or(0, |life| life.standing().leader.0);
                     let refuses = self.refuses(leader, id);
                     self.with(id, |life, env| {
@@ -442,6 +457,9 @@ impl World {
             Err(error) if error == SAVE_FAILED => {
                 self.crash(id);
                 Ok(T::default())
+            }
+            Err(error) if self.plan.lifecycle && error.contains(lifecycle::LOG_BEHIND) => {
+                self.exit_behind(id).map(|()| T::default())
             }
             Err(error) => Err(error),
         }
