@@ -73,7 +73,7 @@ func (r run) describe() (lines []string) {
 			cells = append(cells, fmt.Sprintf("%s: %s", c, versusCell(c, r.etcd.Counts, r.rusd.Counts)))
 		}
 	}
-	lines = []string{"etcd / rusd: " + strings.Join(cells, "; ") + fmt.Sprintf(" [%v %v]", r.etcd.SchedulingDelay, r.rusd.SchedulingDelay)}
+	lines = []string{"etcd / rusd: " + strings.Join(cells, "; ")}
 	if r.isVoid() {
 		lines = append(lines, "void: "+r.whyVoid())
 	}
