@@ -6,9 +6,12 @@
 //! With `--experimental-enable-lease-checkpoint` it also has the log keep how long each longer
 //! lease still has, from which the next leader starts; a renewal of such a lease is answered when
 //! the log has removed that again. Both are proposed for this term alone (`raft/leader_only.rs`).
+//!
+//! An earlier leader may still be renewing leases. [`Predecessor`] tracks for how long.
 
 use crate::actors::handle::lease::ExpiryListener;
 use crate::actors::lease_expiries::PendingExpiries;
+use crate::actors::lease_predecessor::Predecessor;
 use crate::actors::messages::ToLeaseKeeper;
 use crate::actors::published::Published;
 use crate::actors::rt::{Handles, Life, Restartable};
@@ -39,7 +42,8 @@ const WAVE_INTERVAL: Duration = Duration::from_millis(4);
 /// What the flags say about leases.
 #[derive(Clone, Copy, Debug)]
 pub struct Terms {
-    /// A new leader gives every lease this much more, since it may have missed renewals.
+    /// The election timeout. A new leader gives every lease this much more, since it may have
+    /// missed renewals.
     pub extension: Duration,
     /// How long after a grant or a checkpoint the next checkpoint is due; none are made without.
     pub checkpoint_interval: Option<Duration>,
@@ -60,6 +64,8 @@ pub struct LeaseKeeper {
     /// leader.
     waiting: HashMap<LeaseId, Waiters>,
     term: u64,
+    /// `None` once no earlier leader can renew leases.
+    predecessor: Option<Predecessor>,
     /// When revokes were last proposed.
     revoked_at: Instant,
     /// More have expired than may be revoked at once, and a timer is armed for the rest.
@@ -88,6 +94,7 @@ impl LeaseKeeper {
             leases: leases.clone(),
             waiting: HashMap::new(),
             term: 0,
+            predecessor: None,
             revoked_at: clock.now(),
             in_wave: false,
             expiries: None,
@@ -108,9 +115,22 @@ impl LeaseKeeper {
     }
 
     fn promote(&mut self, term: u64) {
-        if self.schedule.promote(term, self.clock.now(), self.terms.extension) {
+        let now = self.clock.now();
+        if self.schedule.promote(term, now, self.terms.extension) {
             self.release_waiting();
             self.term = term;
+            self.predecessor = Some(Predecessor::new(&self.shared, now, self.terms.extension));
+            self.check_predecessor();
+        }
+    }
+
+    fn check_predecessor(&mut self) {
+        let Some(predecessor) = &mut self.predecessor else { return };
+        let now = self.clock.now();
+        let until = predecessor.renews_until(&self.shared, now);
+        self.schedule.allow_predecessor_until(until);
+        if until <= now {
+            self.predecessor = None;
         }
     }
 
@@ -195,6 +215,7 @@ impl LeaseKeeper {
             !renewals.is_empty()
         });
         if self.leads() {
+            self.check_predecessor();
             self.revoke_expired();
             self.checkpoint_due();
             self.clear_lost();
@@ -337,6 +358,7 @@ mod tests {
     use crate::actors::inbox::{Ask, Outlet};
     use crate::actors::testing::{ManualClock, published};
     use prost::Message as _;
+    use rusd_cluster::members::{Member, Members, add_change};
     use rusd_mvcc::backend::MemBackend;
     use rusd_raft::driver::Standing;
     use rusd_state::lease::LeaseTable;
@@ -408,6 +430,36 @@ mod tests {
         // Elected again, but what came before is not applied.
         world.shared.publish_standing(Standing { term: 6, is_leader: true, ..Standing::default() });
         assert!(!world.keeper().schedule.is_leading());
+    }
+
+    /// Seconds after the promotion at which the lease expires, with another voter that has
+    /// acknowledged the log up to `matched`.
+    fn expiry_with_a_peer(matched: u64, is_renewed: bool) -> u64 {
+        let mut world = World::new();
+        let (mut members, url) = (Members::default(), "http://127.0.0.1:1".to_owned());
+        let peer = Member { id: 2, peer_urls: vec![url], ..Member::default() };
+        members.apply(&add_change(&peer)).unwrap();
+        world.shared.publish_members(members);
+        world.lead(5);
+        let mut keeper = world.keeper();
+        if is_renewed {
+            assert_eq!(renew(&mut keeper).try_recv().unwrap(), Ok(10));
+        }
+        let mut seconds = 0;
+        while !is_revoking(&mut keeper) {
+            while let Some(Ask::Progress { reply, .. }) = world.outlet.take() {
+                let _ = reply.send(Ok((matched, 9)));
+            }
+            world.pass(1);
+            seconds += 1;
+        }
+        seconds
+    }
+
+    #[test]
+    fn leases_wait_two_election_timeouts_for_a_silent_voter() {
+        assert_eq!([false, true].map(|is_renewed| expiry_with_a_peer(0, is_renewed)), [12, 12]);
+        assert_eq!([false, true].map(|is_renewed| expiry_with_a_peer(9, is_renewed)), [11, 11]);
     }
 
     #[test]

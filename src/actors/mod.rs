@@ -18,6 +18,7 @@ pub mod ids;
 pub mod inbox;
 pub mod lease_expiries;
 pub mod lease_keeper;
+mod lease_predecessor;
 mod lifecycle;
 pub mod maintenance;
 mod member_log;

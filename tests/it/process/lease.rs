@@ -1,6 +1,6 @@
 //! Leases across panics, followers, dead leaders and leaders that were asleep.
 
-use super::daemon::{Member, cluster, leader, roles, single};
+use super::daemon::{Member, cluster, leader, members, roles, single, start};
 use super::load::{Load, assert_all_there, read};
 use rusd::pb::etcdserverpb as rpc;
 use rusd::pb::etcdserverpb::lease_client::LeaseClient;
@@ -261,4 +261,22 @@ async fn lease_granted_at_a_follower_is_found_at_once() {
         }
     };
     tokio::join!(client(), client(), client(), client());
+}
+
+/// The others cannot tell a dead leader from one whose firewall resets their connections, and
+/// which renews leases for two more election timeouts.
+#[tokio::test]
+async fn lease_outlives_what_the_old_leader_can_promise_after_a_fast_failover() {
+    const ELECTION_TIMEOUT: u64 = 2;
+    const TTL: u64 = 3;
+    let flag = format!("--election-timeout={ELECTION_TIMEOUT}000");
+    let mut all = start(members(3, &[&flag]), "").await;
+    let [at, other, _] = roles(&all).await;
+    grant(&all[at], 1, TTL as i64).await;
+    let cut_off = Instant::now();
+    all[at].kill();
+    all[other].ready().await;
+    all[other].until("expired", async || !is_there(&all[other], 1).await).await;
+    let lived = cut_off.elapsed();
+    assert!(lived >= Duration::from_secs(2 * ELECTION_TIMEOUT + TTL), "{lived:?}");
 }

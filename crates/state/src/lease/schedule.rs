@@ -42,12 +42,22 @@ struct Entry {
     checkpoint: Option<Instant>,
     /// Since when the removal of its checkpoint is on the way.
     clearing: Option<Instant>,
+    /// It was granted before this member's leadership, so an earlier leader may renew it.
+    is_inherited: bool,
 }
 
 impl Entry {
     fn new(ttl: i64, remaining: i64) -> Entry {
         let phase = Phase::Forever;
-        Entry { ttl, remaining, phase, queued: None, checkpoint: None, clearing: None }
+        Entry {
+            ttl,
+            remaining,
+            phase,
+            queued: None,
+            checkpoint: None,
+            clearing: None,
+            is_inherited: false,
+        }
     }
 
     fn life(&self) -> Duration {
@@ -99,6 +109,8 @@ pub struct Schedule {
     leads: Option<u64>,
     /// The newest term in which it has ceased to lead.
     over: u64,
+    /// Until then an earlier leader may renew inherited leases.
+    predecessor_until: Option<Instant>,
     /// How long after a grant or a checkpoint the next checkpoint is due; none are made without.
     checkpoint_interval: Option<Duration>,
     renewals: Arc<Renewals>,
@@ -147,6 +159,7 @@ impl Schedule {
             let end = now + entry.life() + extension;
             entry.phase = Phase::Until(end);
             entry.queued = Some(end);
+            entry.is_inherited = true;
             ends.push((end, id));
             plan_checkpoint(&mut self.checkpoints, self.checkpoint_interval, id, entry, now);
         }
@@ -154,11 +167,19 @@ impl Schedule {
         true
     }
 
+    /// An earlier leader that has not learned of this one may grant renewals up to `until`. No
+    /// lease from before the promotion expires until its TTL has passed since then, even if it was
+    /// renewed here meanwhile.
+    pub fn allow_predecessor_until(&mut self, until: Instant) {
+        self.predecessor_until = Some(until);
+    }
+
     /// This member no longer leads in `term`, even if it is told later that it came to: leases have
     /// no end, and revokes on the way are another's.
     pub fn demote(&mut self, term: u64) {
         self.over = self.over.max(term);
         self.leads = None;
+        self.predecessor_until = None;
         self.renewals.clear();
         self.ends.clear();
         self.checkpoints.clear();
@@ -328,7 +349,11 @@ impl Schedule {
             }
             let Some(entry) = self.leases.get_mut(&id) else { break };
             let Phase::Until(known) = entry.phase else { break };
-            let end = self.renewals.end_closing_if_over(id, now).unwrap_or(known);
+            let mut end = self.renewals.end_closing_if_over(id, now).unwrap_or(known);
+            if let Some(until) = self.predecessor_until.filter(|_| entry.is_inherited && end <= now)
+            {
+                end = end.max(until + entry.life());
+            }
             if end > at {
                 // It was renewed since.
                 entry.phase = Phase::Until(end);
