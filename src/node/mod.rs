@@ -15,6 +15,7 @@ mod discovery;
 mod ending;
 mod glue;
 mod join;
+mod peer_cas;
 mod publish;
 mod resolve;
 mod scrape;
@@ -85,7 +86,7 @@ async fn member(config: Config, stop: &Stop) -> Result<(), String> {
     let provider = start::token_provider(&config)?;
     let tls = serve::tls(&config)?;
     let listeners = serve::bind(&config)?;
-    let connector = Connector::new(tls.peer.clone().unwrap_or_default(), Vec::new());
+    let connector = Connector::for_peers(tls.peer.clone().unwrap_or_default());
     let connector = connector.from(config.peer_local_address);
     let activity = start::activity(&config)?;
     let booted = recover(&config, &connector).await?;
@@ -94,6 +95,7 @@ async fn member(config: Config, stop: &Stop) -> Result<(), String> {
 
     let core = &member.core.clone();
     let (stop_serving, stopping) = watch::channel(false);
+    tokio::spawn(peer_cas::follow(core.shared.clone(), connector.clone()));
     serve::peers(&tls, listeners.peer, &member, &stopping);
     let pages = serve::Pages::new(&config, &tls, core, &member.reads);
     serve::metrics(&tls, listeners.metrics, &pages, &stopping);

@@ -224,6 +224,87 @@ async fn connections_end_with_their_authority_on_both_sides() {
     server.stop().await;
 }
 
+const NOT_APPLIED: &str = "the changed CA file is not applied";
+/// Many times the interval at which tests check the files.
+const SETTLED: Duration = Duration::from_millis(300);
+
+/// Replaces `trusted.pem` with a bundle of these CAs.
+fn trust(dir: &Path, cas: &[&str]) {
+    let bundle = cas.iter().flat_map(|ca| std::fs::read(dir.join(format!("{ca}.pem"))).unwrap());
+    std::fs::write(dir.join("trusted.new"), bundle.collect::<Vec<u8>>()).unwrap();
+    std::fs::rename(dir.join("trusted.new"), dir.join("trusted.pem")).unwrap();
+}
+
+/// Whether a client with this certificate gets in. It accepts any server.
+async fn admits(dir: &Path, server: &Running, cert: &str) -> bool {
+    let client = TlsInfo { insecure_skip_verify: true, ..info(dir, cert, None) };
+    ask(Some(client), "https", &server.addr).await.is_ok()
+}
+
+#[tokio::test]
+async fn staged_client_ca_cuts_no_client_off_and_a_rotation_does() {
+    let (tmp, _) = certs();
+    let (dir, (log, _guard)) = (tmp.path(), Log::capture());
+    issue(dir, &ca(dir, "next"), "newcomer", "carol", &NAMES, 1);
+    trust(dir, &["ca"]);
+    let server = run(Some(info(dir, "server", Some("trusted"))), false, false);
+    let open = held(info(dir, "client", Some("ca")), &server).await;
+    trust(dir, &["next"]);
+    assert!(admits(dir, &server, "client").await);
+    log.has(&[NOT_APPLIED, "trusted.pem"]).await;
+    tokio::time::sleep(SETTLED).await;
+    assert_eq!(request(open, "").await.unwrap().matches("alice true").count(), 2);
+
+    // No connection is open or made between the steps.
+    trust(dir, &["ca", "next"]);
+    tokio::time::sleep(SETTLED).await;
+    trust(dir, &["next"]);
+    assert!(!admits(dir, &server, "client").await && admits(dir, &server, "newcomer").await);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn peer_ca_is_removed_only_when_the_member_and_a_quorum_do_without_it() {
+    let (tmp, old) = certs();
+    let dir = tmp.path();
+    let next = ca(dir, "next");
+    issue(dir, &next, "newcomer", "carol", &NAMES, 1);
+    trust(dir, &["ca", "next"]);
+    std::fs::copy(dir.join("trusted.pem"), dir.join("both.pem")).unwrap();
+    let peers = ["second", "third"].map(|name| {
+        issue(dir, &old, name, name, &NAMES, 2);
+        run(Some(info(dir, name, Some("both"))), false, true)
+    });
+    trust(dir, &["ca"]);
+    let own = Arc::new(info(dir, "server", Some("trusted")));
+    let connector = Connector::for_peers(own.clone());
+    let listener = bind(&url("http", "127.0.0.1:0")).unwrap();
+    let member = start(listener, ServeOptions { tls: Some(own), peer: true, ..Default::default() });
+    let voters: Vec<_> = peers.iter().map(|peer| vec![url("https", &peer.addr)]).collect();
+    let (follower, urls) = (connector.clone(), voters.clone());
+    let following = tokio::spawn(async move { follower.follow_peer_cas(|| urls.clone()).await });
+    let incoming = held(info(dir, "client", Some("ca")), &member).await;
+    let failures = || rusd_obs::metrics::metrics().credential_failures.get();
+    let before = failures();
+
+    trust(dir, &["next"]);
+    tokio::time::sleep(SETTLED).await;
+    assert!(admits(dir, &member, "client").await && !admits(dir, &member, "newcomer").await);
+    assert!(failures() > before);
+
+    issue(dir, &next, "server", "first", &NAMES, 3);
+    tokio::time::sleep(SETTLED).await;
+    assert!(admits(dir, &member, "client").await && admits(dir, &member, "newcomer").await);
+    assert!(connector.connect(&voters[1][0]).await.is_ok());
+
+    issue(dir, &next, "second", "second", &NAMES, 4);
+    ends(incoming).await;
+    assert!(!admits(dir, &member, "client").await);
+    assert!(connector.connect(&voters[0][0]).await.is_ok());
+    assert!(connector.connect(&voters[1][0]).await.is_err());
+    following.abort();
+}
+
 #[test]
 fn suites_and_versions() {
     let (dir, _) = certs();

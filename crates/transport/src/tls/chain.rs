@@ -52,7 +52,7 @@ impl BadCertificate {
 }
 
 /// The certificates that are trusted. Only those are parsed whose name is asked for.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Roots(Vec<(Vec<u8>, CertificateDer<'static>)>);
 
 impl Roots {
@@ -67,6 +67,20 @@ impl Roots {
     fn called(&self, subject: &[u8]) -> Vec<X509Certificate<'_>> {
         let named = self.0.iter().filter(|(name, _)| name == subject);
         named.filter_map(|(_, der)| parse(der).ok()).collect()
+    }
+
+    /// Whether every CA of `other` is here. A renewed certificate of the same name and key is the
+    /// same CA.
+    pub(super) fn includes(&self, other: &Roots) -> bool {
+        other.0.iter().all(|(subject, der)| {
+            let Ok(theirs) = parse(der) else { return false };
+            self.called(subject).iter().any(|own| own.public_key().raw == theirs.public_key().raw)
+        })
+    }
+
+    pub(super) fn union(&self, other: &Roots) -> Roots {
+        let added = other.0.iter().filter(|root| !self.0.contains(root));
+        Roots(self.0.iter().chain(added).cloned().collect())
     }
 
     /// The names that clients are told.

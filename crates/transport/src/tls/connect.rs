@@ -1,10 +1,14 @@
 //! Outbound connections: TCP, unix sockets and TLS on both.
 
-use super::chain::Role;
-use super::reloadable::{FreshConfig, Stamp};
-use super::trust::Trust;
+use super::ca_file::{CaFile, covers};
+use super::chain::{Role, Roots};
+use super::reloadable::{FreshConfig, Material, Stamp};
+use super::trust::{LOOK_INTERVAL, Trust};
 use super::{CONNECT_TIMEOUT, TCP_KEEPALIVE, TlsInfo, Unfit, expiry, handshake, invalid};
 use crate::{addresses, other_runtime};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use rusd_base::threads;
 use rusd_base::url::Url;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
@@ -13,10 +17,17 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::Handle;
 use tokio_rustls::client::TlsStream;
+
+/// How often a member checks its peer CA file. Well within [`LOOK_INTERVAL`], so that a removal is
+/// settled when open connections are checked.
+const PEER_CA_INTERVAL: Duration = LOOK_INTERVAL.checked_div(4).unwrap();
+/// Pause before the peers are queried again about a CA file that covered no quorum.
+const PEER_CA_RETRY: Duration = LOOK_INTERVAL.saturating_mul(2);
 
 /// A connection of any kind.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -38,9 +49,19 @@ pub struct Connector {
 impl Connector {
     /// `alpn` is empty for peers, which speak HTTP/1.1 without negotiation.
     pub fn new(info: Arc<TlsInfo>, alpn: Vec<Vec<u8>>) -> Self {
-        let trust = Trust::new(info.clone(), Role::Server);
+        Self::with_cas(info.clone(), alpn, CaFile::new(info))
+    }
+
+    /// A member's connector to its peers. Neither it nor the listeners that are then made of the
+    /// same `Arc` stop trusting a CA until [`Connector::follow_peer_cas`] finds that safe.
+    pub fn for_peers(info: Arc<TlsInfo>) -> Self {
+        Self::with_cas(info.clone(), Vec::new(), CaFile::for_peers(info))
+    }
+
+    fn with_cas(info: Arc<TlsInfo>, alpn: Vec<Vec<u8>>, cas: Arc<CaFile>) -> Self {
+        let trust = Trust::new(info.clone(), Role::Server, cas.clone());
         Self {
-            tls: Arc::new(FreshConfig::new(info, Role::Client)),
+            tls: Arc::new(FreshConfig::new(info, Role::Client, cas)),
             trust,
             alpn: Arc::new(alpn),
             from: None,
@@ -121,9 +142,79 @@ impl Connector {
         expiry(stream.get_ref().1.peer_certificates()?)
     }
 
+    /// Applies removals from the peer CA file once this member would keep a quorum without those
+    /// CAs. `other_voters` returns the peer URLs of each other voter. Open connections prove
+    /// nothing, since they outlive the certificates that they began with, so each voter gets a new
+    /// handshake. Returns at once if there is no CA file, and otherwise never.
+    pub async fn follow_peer_cas(&self, other_voters: impl Fn() -> Vec<Vec<Url>>) {
+        let mut before = None;
+        while self.tls.info().trusted_ca_file.is_some() {
+            tokio::time::sleep(PEER_CA_INTERVAL).await;
+            let cas = self.tls.cas.clone();
+            let check = move || {
+                let files = cas.info().stamp();
+                // The file may be half written while it still changes.
+                (files, (before == Some(files)).then(|| cas.pending_removal()).flatten())
+            };
+            let Ok((files, removal)) = threads::blocking(check).await else { continue };
+            before = Some(files);
+            let Some((pending, both)) = removal else { continue };
+            let covers_quorum = self.covers_quorum(&pending, &both, &other_voters()).await;
+            self.tls.cas.settle(pending, covers_quorum);
+            if !covers_quorum {
+                tokio::time::sleep(PEER_CA_RETRY).await;
+            }
+        }
+    }
+
+    /// Whether this member and the voters whose certificates `roots` cover are a majority. The
+    /// handshakes trust `both`, so that the peers log no failures.
+    async fn covers_quorum(&self, roots: &Roots, both: &Arc<Roots>, others: &[Vec<Url>]) -> bool {
+        let is_covered = async |urls: &Vec<Url>| {
+            for url in urls {
+                let probe = tokio::time::timeout(CONNECT_TIMEOUT, self.probe(url, roots, both));
+                if !url.is_tls() || matches!(probe.await, Ok(Ok(true))) {
+                    return true;
+                }
+            }
+            false
+        };
+        let mut probes = FuturesUnordered::new();
+        for urls in others {
+            probes.push(is_covered(urls));
+        }
+        let mut missing = others.len().div_ceil(2);
+        while missing > 0
+            && let Some(is_covered) = probes.next().await
+        {
+            missing -= usize::from(is_covered);
+        }
+        missing == 0
+    }
+
+    async fn probe(&self, url: &Url, roots: &Roots, both: &Arc<Roots>) -> io::Result<bool> {
+        let material = Material { pair: self.tls.pair()?.0, roots: Some(both.clone()) };
+        let config = self.tls.info().client_config_of(material, &self.alpn)?;
+        let stream: Box<dyn Io> = match url.is_unix() {
+            true => Box::new(UnixStream::connect(url.socket_path()).await?),
+            false => Box::new(addresses::connect(url, self.from).await?),
+        };
+        let stream = self.shake_hands_with(config, stream, url).await?;
+        Ok(stream.get_ref().1.peer_certificates().is_some_and(|chain| covers(roots, chain)))
+    }
+
     async fn shake_hands<S: Io>(&self, stream: S, url: &Url) -> io::Result<(TlsStream<S>, Stamp)> {
         let (config, stamp) =
             self.tls.get(|info, material| info.client_config_of(material, &self.alpn))?;
+        Ok((self.shake_hands_with(config, stream, url).await?, stamp))
+    }
+
+    async fn shake_hands_with<S: Io>(
+        &self,
+        config: Arc<ClientConfig>,
+        stream: S,
+        url: &Url,
+    ) -> io::Result<TlsStream<S>> {
         let host = match &self.tls.info().server_name {
             Some(name) if !name.is_empty() => name.clone(),
             _ => url.hostname().to_owned(),
@@ -139,7 +230,7 @@ impl Connector {
         };
         let connecting = tokio_rustls::TlsConnector::from(config).connect(name, stream);
         match handshake(host, connecting).await {
-            (Ok(stream), _) => Ok((stream, stamp)),
+            (Ok(stream), _) => Ok(stream),
             (Err(error), None) => Err(error),
             (Err(error), Some(Unfit { certificate, reason })) => {
                 Err(io::Error::new(error.kind(), format!("{reason} ({certificate})")))

@@ -1,5 +1,6 @@
 //! TLS as etcd configures it: files re-read for each handshake, Go's verdicts and Go's words.
 
+mod ca_file;
 mod chain;
 mod connect;
 mod constraints;
@@ -348,11 +349,15 @@ impl TlsInfo {
 
     /// What the other side is verified by in this role, read from the files now.
     fn roots_as(&self, own: Role) -> io::Result<Option<Arc<Roots>>> {
-        let verifies = match own {
+        self.verifies_as(own).then(|| self.roots().map(Arc::new)).transpose()
+    }
+
+    /// Whether the other side is verified in this role.
+    fn verifies_as(&self, own: Role) -> bool {
+        match own {
             Role::Server => self.requires_client_cert(),
             Role::Client => !self.insecure_skip_verify && !self.self_signed,
-        };
-        verifies.then(|| self.roots().map(Arc::new)).transpose()
+        }
     }
 
     /// The server's side, read from the files now.

@@ -2,6 +2,7 @@
 //! files are half written or wrong.
 
 use super::TlsInfo;
+use super::ca_file::CaFile;
 use super::chain::{Role, Roots};
 use parking_lot::Mutex;
 use rusd_obs::metrics::metrics;
@@ -82,23 +83,23 @@ pub(super) struct Material {
 pub(super) struct FreshConfig<T> {
     own: Role,
     pair: Fresh<Option<Arc<CertifiedKey>>>,
-    roots: Fresh<Option<Arc<Roots>>>,
+    pub(super) cas: Arc<CaFile>,
     /// With the stamps of the two.
     last: Mutex<Option<([Stamp; 2], Arc<T>)>>,
 }
 
 impl<T> FreshConfig<T> {
-    pub(super) fn new(info: Arc<TlsInfo>, own: Role) -> FreshConfig<T> {
-        FreshConfig {
-            own,
-            pair: Fresh::new(info.clone()),
-            roots: Fresh::new(info),
-            last: Mutex::default(),
-        }
+    pub(super) fn new(info: Arc<TlsInfo>, own: Role, cas: Arc<CaFile>) -> FreshConfig<T> {
+        FreshConfig { own, pair: Fresh::new(info), cas, last: Mutex::default() }
     }
 
     pub(super) fn info(&self) -> &TlsInfo {
         self.pair.info()
+    }
+
+    /// The certificate and key to present, and the files that they are of.
+    pub(super) fn pair(&self) -> io::Result<(Option<Arc<CertifiedKey>>, Stamp)> {
+        self.pair.get(|info| info.pair_as(self.own))
     }
 
     /// The config, and the files that its authorities are of.
@@ -106,8 +107,11 @@ impl<T> FreshConfig<T> {
         &self,
         build: impl FnOnce(&TlsInfo, Material) -> io::Result<Arc<T>>,
     ) -> io::Result<(Arc<T>, Stamp)> {
-        let (pair, of_pair) = self.pair.get(|info| info.pair_as(self.own))?;
-        let (roots, of_roots) = self.roots.get(|info| info.roots_as(self.own))?;
+        let (pair, of_pair) = self.pair()?;
+        let (roots, of_roots) = match self.info().verifies_as(self.own) {
+            true => self.cas.get().map(|(roots, stamp)| (Some(roots), stamp))?,
+            false => (None, of_pair),
+        };
         let mut last = self.last.lock();
         let config = match last.as_ref().filter(|(of, _)| *of == [of_pair, of_roots]) {
             Some((_, config)) => config.clone(),

@@ -1,6 +1,7 @@
 //! The TLS state of a listener.
 
 use super::TlsInfo;
+use super::ca_file::CaFile;
 use super::chain::Role;
 use super::reloadable::{FreshConfig, Stamp};
 use super::trust::Trust;
@@ -20,9 +21,10 @@ impl ServerTls {
     /// Fails as etcd does when the files cannot be used.
     pub fn new(info: Arc<TlsInfo>) -> io::Result<Self> {
         info.validate()?;
+        let cas = CaFile::for_listener(info.clone());
         let tls = Self {
-            fresh: FreshConfig::new(info.clone(), Role::Server),
-            trust: Trust::new(info, Role::Client),
+            fresh: FreshConfig::new(info.clone(), Role::Server, cas.clone()),
+            trust: Trust::new(info, Role::Client, cas),
         };
         tls.config()?;
         Ok(tls)

@@ -1,6 +1,7 @@
 //! Trust in the other side of a connection, for as long as that is open: it ends when a certificate
 //! is revoked or its authority is gone. One that merely expires keeps its connection, as in etcd.
 
+use super::ca_file::CaFile;
 use super::chain::{self, Role, Roots};
 use super::names::{parse, shown};
 use super::reloadable::{Fresh, Stamp};
@@ -20,7 +21,8 @@ use tokio::sync::oneshot;
 
 /// How often the files are looked at. They count when two looks find them the same: a bundle of
 /// authorities that is written one by one is valid after each.
-const LOOK_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 1000 });
+pub(super) const LOOK_INTERVAL: Duration =
+    Duration::from_millis(if cfg!(test) { 20 } else { 1000 });
 
 /// Serial numbers, big-endian.
 pub(super) type Revoked = HashSet<Vec<u8>>;
@@ -30,7 +32,7 @@ pub(super) type Revoked = HashSet<Vec<u8>>;
 pub struct Trust {
     /// Of the other side.
     role: Role,
-    roots: Fresh<Arc<Roots>>,
+    roots: Arc<CaFile>,
     revoked: Fresh<Arc<Revoked>>,
     /// Connections that the task has yet to take over; `None` while there is no task. Held to add
     /// one or to take all.
@@ -46,14 +48,13 @@ struct Open {
     end: oneshot::Sender<()>,
 }
 
-fn now() -> UnixTime {
+pub(super) fn now() -> UnixTime {
     UnixTime::since_unix_epoch(SystemClock.unix())
 }
 
 impl Trust {
-    pub(super) fn new(info: Arc<TlsInfo>, role: Role) -> Arc<Trust> {
-        let (roots, revoked) = (Fresh::new(info.clone()), Fresh::new(info));
-        let trust = Trust { role, roots, revoked, new: Mutex::default() };
+    pub(super) fn new(info: Arc<TlsInfo>, role: Role, roots: Arc<CaFile>) -> Arc<Trust> {
+        let trust = Trust { role, roots, revoked: Fresh::new(info), new: Mutex::default() };
         // To fall back on. What cannot be read now is told with the handshake that needs it.
         let _ = (trust.roots(), trust.revoked.get(TlsInfo::revoked));
         Arc::new(trust)
@@ -65,7 +66,7 @@ impl Trust {
         let takes_all =
             self.role == Role::Server && (info.insecure_skip_verify || info.self_signed);
         info.trusted_ca_file.as_ref().filter(|_| !takes_all)?;
-        self.roots.get(|info| info.roots().map(Arc::new)).ok().map(|(roots, _)| roots)
+        self.roots.get().ok().map(|(roots, _)| roots)
     }
 
     /// Refuses certificates whose serial numbers are on the revocation list as it is now.
@@ -119,8 +120,9 @@ impl Trust {
                 }
                 *new = Some(Vec::new());
             }
-            let stamp = self.roots.info().stamp();
-            if before.replace(stamp) == Some(stamp) && all.iter().any(|open| open.checked != stamp)
+            let files = self.roots.info().stamp();
+            let stamp = self.roots.stamp(files);
+            if before.replace(files) == Some(files) && all.iter().any(|open| open.checked != stamp)
             {
                 let trust = self.clone();
                 all = threads::blocking(move || trust.sift(all, stamp)).await.unwrap_or_default();
