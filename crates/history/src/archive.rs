@@ -11,6 +11,7 @@ use super::format::{self, Base, Block, FORMAT, Index, Position};
 use super::target::{self, Habits, Target};
 use super::{Error, Result};
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::sync::Arc;
@@ -129,10 +130,19 @@ impl Archive {
         self.target.habits()
     }
 
-    /// All stretches that have a piece, oldest first.
+    /// All stretches that have a piece, the most recently written last. That is not the order of
+    /// their ids, since a cluster that comes back continues its stretch. Those of one cluster keep
+    /// that order, although a second recorder may append to an older one for a while.
     pub(super) fn stretches(&self) -> Result<Vec<Stretch>> {
-        let ids = self.numbers(STRETCHES)?.into_iter().map(StretchId);
-        ids.filter_map(|id| self.stretch(id).transpose()).collect()
+        let (mut found, mut cluster_times) = (Vec::new(), BTreeMap::new());
+        for id in self.numbers(STRETCHES)? {
+            let Some(stretch) = self.stretch(StretchId(id))? else { continue };
+            let time_ms = cluster_times.entry(stretch.end.cluster_id).or_insert(i64::MIN);
+            *time_ms = stretch.end.time_ms.max(*time_ms);
+            found.push((*time_ms, stretch));
+        }
+        found.sort_by_key(|(time_ms, stretch)| (*time_ms, stretch.id));
+        Ok(found.into_iter().map(|(_, stretch)| stretch).collect())
     }
 
     /// The index of a block, without reading its rows.

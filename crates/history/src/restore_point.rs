@@ -16,7 +16,7 @@ const BEYOND_END_MS_MAX: i64 = 60_000;
 /// The stretches of an archive at one time.
 pub struct Timeline<'a> {
     pub view: &'a View,
-    /// Of all branches, oldest first.
+    /// Of all branches, the most recently written last.
     pub all: Vec<Stretch>,
 }
 
@@ -62,8 +62,18 @@ impl<'a> Timeline<'a> {
             When::BeforeDelete(key) => self.before_delete(reading, key)?,
             When::Latest => {
                 let (stretch, _) = self.based().next_back().ok_or_else(nothing_yet)?;
-                if self.stretches().any(|other| other.id > stretch.id) {
+                if !self.is_newest(stretch) {
                     reading.console.note("newer changes are recorded, but have no snapshot yet");
+                }
+                let first = self.stretches().min_by_key(|it| it.id).unwrap_or(stretch);
+                if first.end.cluster_id != stretch.end.cluster_id {
+                    reading.console.note(&format!(
+                        "the latest state is of cluster {:x}; for cluster {:x}, which was recorded \
+                         before it, add --branch {}",
+                        stretch.end.cluster_id,
+                        first.end.cluster_id,
+                        self.newest_branch_of(first.end.cluster_id)
+                    ));
                 }
                 (stretch, stretch.newest())
             }
@@ -111,6 +121,15 @@ impl<'a> Timeline<'a> {
         format!("revision {} of branch {branch}, {time}", moment.revision)
     }
 
+    fn is_newest(&self, stretch: &Stretch) -> bool {
+        self.stretches().next_back().is_some_and(|newest| newest.id == stretch.id)
+    }
+
+    fn newest_branch_of(&self, cluster_id: u64) -> u64 {
+        let newest = self.stretches().rfind(|stretch| stretch.end.cluster_id == cluster_id);
+        newest.map_or(0, |stretch| stretch.end.branch)
+    }
+
     /// The stretches that have a base, each with its first.
     fn based(&self) -> impl DoubleEndedIterator<Item = (&Stretch, &Base)> {
         self.stretches().filter_map(|stretch| Some((stretch, stretch.bases.first()?)))
@@ -129,8 +148,7 @@ impl<'a> Timeline<'a> {
         let having = begun().filter(|stretch| time_ms <= stretch.end.time_ms);
         let Some(stretch) = only_branch(having, &time)? else {
             let last = begun().next_back().ok_or_else(lacks)?;
-            let is_newest = self.stretches().all(|other| other.id <= last.id);
-            if !is_newest || time_ms - last.end.time_ms > BEYOND_END_MS_MAX {
+            if !self.is_newest(last) || time_ms - last.end.time_ms > BEYOND_END_MS_MAX {
                 return Err(lacks());
             }
             let end = self.view.time(last.end.time_ms);

@@ -187,6 +187,24 @@ fn gaps_and_branches_are_not_guessed_across() {
 }
 
 #[test]
+fn a_cluster_that_came_back_is_the_latest_and_the_other_one_expires() {
+    let mut scene = Scene::new();
+    let mut first = std::mem::take(&mut scene.backlog);
+    scene.begin(Position { branch: 2, cluster_id: 7, time_ms: 100, ..start() });
+    scene.change(110, "a", "other");
+    scene.write();
+    // The recorder's clock was set back meanwhile.
+    first.resume_after(110);
+    (scene.stretch, scene.backlog) = (StretchId(1), first);
+    scene.change(50, "a", "back");
+    scene.write();
+    assert_eq!([When::Latest, When::Time(200)].map(|at| scene.at(at)), ["a back", "a back"]);
+    scene.prune(GRACE_MS + 1000, 10);
+    let left = scene.archive.stretches().unwrap();
+    assert_eq!(left.iter().map(|stretch| stretch.id).collect::<Vec<_>>(), [StretchId(1)]);
+}
+
+#[test]
 fn damage_is_named_and_costs_only_the_moments_that_need_the_file() {
     let mut scene = Scene::new();
     for value in 1..=5 {

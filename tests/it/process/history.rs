@@ -186,3 +186,29 @@ fn the_first_format_is_read() {
     assert_eq!(history(&first, "show --before-delete a"), format!("a 1\nb {long}\n"));
     assert_eq!(history(&first, "show --at latest --keys-only"), "b\n");
 }
+
+#[tokio::test]
+async fn latest_is_of_the_cluster_that_was_recorded_last() {
+    let (mut member, recorder) = recorded().await;
+    shows(&recorder, "to 4,").await;
+    let (own, latest) = (member.data_dir(), "show --at latest a/z");
+    member.kill();
+    member.more("--data-dir", &own.with_extension("other").to_string_lossy());
+    member.more("--initial-cluster-token", "other");
+    member.run("").await;
+    member.put("a/z", "other").await.unwrap();
+    let from = recorder.data_dir();
+    recorder.until("the other", async || history(&from, latest) == "a/z other\n").await;
+    let command = format!("history {latest} --from {}", from.display());
+    rusd(command.split(' '), &[]).expect(0, "add --branch 1");
+
+    member.kill();
+    member.more("--data-dir", &own.to_string_lossy());
+    member.run("").await;
+    recorder.until("the first", async || history(&from, latest) == "a/z first\n").await;
+    // A new stretch takes no number that is in use.
+    member.kill();
+    member.wipe();
+    member.run("").await;
+    shows(&recorder, "branch 3 of cluster").await;
+}

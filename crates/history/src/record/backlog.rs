@@ -54,6 +54,8 @@ pub struct Backlog {
     awaited: Option<(i64, i64)>,
     /// All that happened up to this time has come.
     level_ms: Option<i64>,
+    /// Another cluster was recorded last. A piece of this time or later is due, even if empty.
+    resumes_at_ms: Option<i64>,
 }
 
 impl Backlog {
@@ -63,6 +65,11 @@ impl Backlog {
         let mut backlog = Backlog { end, received, began_at: revision, ..Backlog::default() };
         backlog.cluster_was_at(revision, time_ms);
         backlog
+    }
+
+    /// Makes this stretch the most recent one again, after another that ends at `time_ms`.
+    pub fn resume_after(&mut self, time_ms: i64) {
+        self.resumes_at_ms = Some(time_ms + 1);
     }
 
     pub fn end(&self) -> &Position {
@@ -161,11 +168,14 @@ impl Backlog {
     /// The next piece, if there are changes, or if it would tell of `idle_ms` without any. It is
     /// given again until [`Backlog::written`] is called.
     pub fn piece(&self, idle_ms: i64) -> Option<Block> {
-        let is_news = self.level_ms.is_some_and(|level| level - self.end.time_ms >= idle_ms);
+        let is_due = self.resumes_at_ms.is_some_and(|time_ms| self.end.time_ms < time_ms);
+        let is_news =
+            self.level_ms.is_some_and(|level| is_due || level - self.end.time_ms >= idle_ms);
         if self.received < self.end.revision || (self.waiting.is_empty() && !is_news) {
             return None;
         }
         let (mut piece, mut end) = (Block::default(), self.end.clone());
+        end.time_ms = end.time_ms.max(self.resumes_at_ms.unwrap_or_default());
         for rows in &self.waiting {
             for (change, row) in &rows.rows {
                 end.time_ms = end.time_ms.max(change.time_ms);

@@ -176,7 +176,13 @@ impl Recorder<'_> {
         if may_lose_deletions {
             tracing::warn!("etcd before 3.4.36 and 3.5.18 can hide a deletion when it compacts");
         }
-        let backlog = RefCell::new(Backlog::new(end, revision, asked_ms));
+        let mut backlog = Backlog::new(end, revision, asked_ms);
+        if stretches.iter().any(|it| it.id == stretch)
+            && let Some(newest) = stretches.last().filter(|newest| newest.id != stretch)
+        {
+            backlog.resume_after(newest.end.time_ms);
+        }
+        let backlog = RefCell::new(backlog);
         let hurried = Cell::new(0);
         Ok(Following { recorder: self, member, may_lose_deletions, stretch, backlog, hurried })
     }
@@ -187,7 +193,7 @@ impl Recorder<'_> {
         here: Position,
         why: Break,
     ) -> Result<(StretchId, Position)> {
-        let id = StretchId(stretches.last().map_or(0, |last| last.id.0) + 1);
+        let id = StretchId(stretches.iter().map(|stretch| stretch.id.0).fold(0, u64::max) + 1);
         let ends = || stretches.iter().map(|stretch| &stretch.end);
         let (branch, cause) = match why {
             Break::Gap(cause) => (here.branch, cause),
