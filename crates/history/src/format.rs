@@ -85,6 +85,29 @@ pub struct Position {
     /// What all rows so far weigh.
     #[prost(uint64, tag = "9")]
     pub weight_bytes: u64,
+    /// `None` from older recorders, and from etcd 3.4, which has no AuthStatus.
+    #[prost(message, optional, tag = "10")]
+    pub auth: Option<AuthCheck>,
+}
+
+/// What AuthStatus reports. Every change of users, roles or authentication changes it.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AuthState {
+    #[prost(bool, tag = "1")]
+    pub is_enabled: bool,
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+}
+
+/// The recorder's newest check of users and roles, which no watch reports.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AuthCheck {
+    #[prost(message, required, tag = "1")]
+    pub state: AuthState,
+    /// The store's revisions up to this one were written with the users and roles of the newest
+    /// base at that time.
+    #[prost(int64, tag = "2")]
+    pub unchanged_until: i64,
 }
 
 /// The first section of a block.

@@ -2,10 +2,12 @@
 //!
 //! One, and not any: its version, its raft index and its snapshot must go with its watch.
 
+use super::format::AuthState;
 use super::{Error, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use prost::Message as _;
+use rpc::auth_client::AuthClient;
 use rpc::kv_client::KvClient;
 use rpc::lease_client::LeaseClient;
 use rpc::maintenance_client::MaintenanceClient;
@@ -59,6 +61,19 @@ impl<'a> Member<'a> {
         let call = async |link, asked| MaintenanceClient::new(link).status(asked).await;
         let limit = self.access.dial_timeout + self.access.command_timeout;
         self.ask(limit, || rpc::StatusRequest {}, call).await
+    }
+
+    /// Takes an entry of the Raft log.
+    pub async fn auth_state(&self) -> Result<AuthState> {
+        let call = async |link, request| AuthClient::new(link).auth_status(request).await;
+        let status =
+            self.ask(self.access.command_timeout, || rpc::AuthStatusRequest {}, call).await?;
+        Ok(AuthState { is_enabled: status.enabled, revision: status.auth_revision })
+    }
+
+    /// Whether a call has failed because authentication is on and the recorder has no user.
+    pub fn is_locked_out(error: &Error) -> bool {
+        matches!(error, Error::Cluster(text) if text == Etcd::UserEmpty.text())
     }
 
     /// The cluster's newest revision, which this member has reached then.

@@ -78,7 +78,10 @@ impl<'a> Timeline<'a> {
                 (stretch, stretch.newest())
             }
         };
-        let base = stretch.bases.iter().rfind(|base| base.revision <= revision);
+        // Bases of one revision can differ in their users and roles.
+        let is_in_time = |base: &&Base| !matches!(when, When::Time(ms) if *ms < base.time_ms);
+        let mut bases = stretch.bases.iter().filter(|base| base.revision <= revision);
+        let base = bases.clone().rfind(is_in_time).or_else(|| bases.next_back());
         let base = base.ok_or_else(|| self.lacks_revision(revision))?;
         let first = base.after.piece + 1;
         if base.revision == revision {

@@ -1,14 +1,17 @@
 //! `rusd history save`: a moment as a snapshot file.
 
+mod auth;
+
 use super::archive::{Archive, Stretch};
 use super::format::KEY_BUCKET;
 use super::keys::Keys;
 use super::read_ahead::Reading;
 use super::restore_point::{Moment, Timeline};
 use super::snapshot_file::SnapshotFile;
-use super::state::{self, Rows, State};
+use super::state::{Rows, State};
 use super::time_spec::{View, When};
 use super::{Console, Error, Result};
+use auth::{AuthSource, Table, table};
 use bytes::Bytes;
 use prost::Message as _;
 use rusd_base::ids::Revision;
@@ -26,9 +29,6 @@ const UNKNOWN_LEASE_SECONDS: i64 = 60;
 /// Pieces behind a moment that are looked into for leases that the recorder was told of late.
 const LEASE_PIECES_MAX: usize = 16;
 
-/// The rows of a small bucket.
-type Table = BTreeMap<Bytes, Bytes>;
-
 #[derive(Clone, Debug)]
 pub struct Options {
     pub when: When,
@@ -45,6 +45,8 @@ pub fn run(archive: &Archive, options: &Options, console: &mut dyn Console) -> R
     let reading = &mut Reading { archive, console };
     let timeline = Timeline::read(reading, &options.view)?;
     let moment = timeline.find(reading, &options.when)?;
+    let auth = AuthSource::find(archive, &moment)?;
+    auth.warning.into_iter().for_each(|warning| reading.console.note(warning));
     let rows = if options.with_history { Rows::History } else { Rows::Compacted };
     let mut file = SnapshotFile::create(&options.file)?;
     let state = State::find(reading, &moment, &Keys::all(), rows)?;
@@ -63,7 +65,10 @@ pub fn run(archive: &Archive, options: &Options, console: &mut dyn Console) -> R
             })?;
             continue;
         }
-        let mut table = table(archive, &moment, &bucket.name)?;
+        let mut table = match auth.table(archive, moment.stretch.id, &bucket.name)? {
+            Some(table) => table,
+            None => table(archive, moment.stretch.id, moment.base, &bucket.name)?,
+        };
         match &bucket.name[..] {
             // They were about the members' files at the time of the base.
             b"alarm" => table.clear(),
@@ -90,17 +95,8 @@ pub fn run(archive: &Archive, options: &Options, console: &mut dyn Console) -> R
         return Ok(writeln!(console, "{answer}")?);
     }
     writeln!(console, "Saved {word}: {}, keys: {}.", timeline.tell(&moment), state.keys)?;
-    writeln!(console, "Users and roles are those of {}.", options.view.time(moment.base.time_ms))?;
+    writeln!(console, "Users and roles are those of {}.", options.view.time(auth.base.time_ms))?;
     Ok(writeln!(console, "Restore it on each member, with that member's own flags:\n{restore}")?)
-}
-
-fn table(archive: &Archive, moment: &Moment, bucket: &[u8]) -> Result<Table> {
-    let mut table = Table::new();
-    for name in state::parts(moment, bucket) {
-        let part = archive.block(&name)?;
-        table.extend(part.iter().map(|(change, row)| (change.key.clone(), row.clone())));
-    }
-    Ok(table)
 }
 
 fn mark_compacted(meta: &mut Table, revision: i64) {

@@ -1,7 +1,8 @@
 //! `rusd history` beside a member. `scripts/judge.sh history` does it with etcd, and with a bucket.
 
+use super::auth::{QUICK, enable, log_in, with_token};
 use super::command::rusd;
-use super::daemon::{Member, recorder, single};
+use super::daemon::{Member, recorder, single, single_with};
 use bytes::Bytes;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use rusd::pb::etcdserverpb as rpc;
@@ -10,6 +11,7 @@ use rustix::process::Signal;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 /// What a command prints, or its error.
 fn history(from: &Path, words: &str) -> String {
@@ -211,4 +213,62 @@ async fn latest_is_of_the_cluster_that_was_recorded_last() {
     member.wipe();
     member.run("").await;
     shows(&recorder, "branch 3 of cluster").await;
+}
+
+/// Whether authentication is on in the file that `save` writes, and its number of users.
+fn saved_auth(recorder: &Member, point: &str) -> Option<(bool, usize)> {
+    let path = recorder.data_dir().with_extension("db");
+    let printed = history(&recorder.data_dir(), &format!("save {} {point}", path.display()));
+    let file = Bytes::from(std::fs::read(&path).ok().filter(|_| printed.contains("Saved"))?);
+    let is_on = |(key, value): &(Bytes, Bytes)| key == "authEnabled" && value[..] == [1];
+    Some((rows(&file, "auth").iter().any(is_on), rows(&file, "authUsers").len()))
+}
+
+#[tokio::test]
+async fn saved_files_follow_changes_of_authentication() {
+    let member = single_with(QUICK, "").await;
+    let mut recorder = recorder(&member);
+    recorder.more("--user", "root:root's password");
+    recorder.start("");
+    recorder.logged("took a snapshot").await;
+    let open = member.put("open", "v").await.unwrap();
+    // The recorder confirms the users after that put, and then leaves an idle cluster alone.
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let index = member.status().await.raft_index;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(member.status().await.raft_index, index);
+
+    enable(&member).await;
+    let root = log_in(&member, "root").await.unwrap();
+    let put = rpc::PutRequest { key: "secret".into(), ..Default::default() };
+    let secret = member.kv().put(with_token(&root, put.clone())).await.unwrap().into_inner();
+    member.kv().put(with_token(&root, put)).await.unwrap();
+    let becomes = async |point: &str, expected| {
+        recorder.until(point, async || saved_auth(&recorder, point) == Some(expected)).await;
+    };
+    becomes("--at latest", (true, 2)).await;
+    becomes(&format!("--revision {}", secret.header.unwrap().revision), (true, 2)).await;
+    becomes(&format!("--revision {open}"), (false, 0)).await;
+
+    let delete = rpc::AuthUserDeleteRequest { name: "u".into() };
+    member.auth().user_delete(with_token(&root, delete)).await.unwrap();
+    becomes("--at latest", (true, 1)).await;
+    member.auth().auth_disable(with_token(&root, rpc::AuthDisableRequest {})).await.unwrap();
+    becomes("--at latest", (false, 1)).await;
+}
+
+#[tokio::test]
+async fn authentication_is_saved_although_no_snapshot_has_it() {
+    let mut member = single_with(QUICK, "").await;
+    enable(&member).await;
+    let root = log_in(&member, "root").await.unwrap();
+    member.auth().auth_disable(with_token(&root, rpc::AuthDisableRequest {})).await.unwrap();
+    let mut recorder = recorder(&member);
+    recorder.more("--user", "root:root's password");
+    recorder.start("");
+    recorder.logged("took a snapshot").await;
+    member.restart("snap-save=return").await;
+    member.auth().auth_enable(rpc::AuthEnableRequest {}).await.unwrap();
+    recorder.until("on", async || saved_auth(&recorder, "--at latest") == Some((true, 2))).await;
+    assert_eq!(recorder.log().matches("took a snapshot").count(), 1);
 }

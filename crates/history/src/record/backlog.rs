@@ -3,7 +3,9 @@
 //! Every revision has at least one event, so one that is left out shows. Revisions that the target
 //! has already, from an earlier run or from another recorder, are compared with it and dropped.
 
-use crate::format::{BLOCK_BYTES, Block, Change, Position, SECTION_BYTES_MAX};
+use crate::format::{
+    AuthCheck, AuthState, BLOCK_BYTES, Block, Change, Position, SECTION_BYTES_MAX,
+};
 use bytes::Bytes;
 use rusd_mvcc::Row;
 use rusd_pb::mvccpb::{Event, event::EventType};
@@ -56,6 +58,10 @@ pub struct Backlog {
     level_ms: Option<i64>,
     /// Another cluster was recorded last. A piece of this time or later is due, even if empty.
     resumes_at_ms: Option<i64>,
+    /// This session's newest check of users and roles.
+    auth: Option<AuthCheck>,
+    /// That check has found a change, and no piece has been written since.
+    is_auth_due: bool,
 }
 
 impl Backlog {
@@ -70,6 +76,20 @@ impl Backlog {
     /// Makes this stretch the most recent one again, after another that ends at `time_ms`.
     pub fn resume_after(&mut self, time_ms: i64) {
         self.resumes_at_ms = Some(time_ms + 1);
+    }
+
+    /// The newest check of users and roles, also if it is not written yet.
+    pub fn auth(&self) -> Option<AuthCheck> {
+        self.auth.or(self.end.auth)
+    }
+
+    /// Records a check. `unchanged_until` is a revision from before it, if the newest base has
+    /// this state.
+    pub fn auth_checked(&mut self, state: AuthState, unchanged_until: Option<i64>) {
+        let before = self.auth();
+        self.is_auth_due |= unchanged_until.is_none() && before.is_none_or(|it| it.state != state);
+        let known = before.map_or(self.end.revision, |before| before.unchanged_until);
+        self.auth = Some(AuthCheck { state, unchanged_until: unchanged_until.unwrap_or(known) });
     }
 
     pub fn end(&self) -> &Position {
@@ -168,7 +188,8 @@ impl Backlog {
     /// The next piece, if there are changes, or if it would tell of `idle_ms` without any. It is
     /// given again until [`Backlog::written`] is called.
     pub fn piece(&self, idle_ms: i64) -> Option<Block> {
-        let is_due = self.resumes_at_ms.is_some_and(|time_ms| self.end.time_ms < time_ms);
+        let is_due = self.is_auth_due
+            || self.resumes_at_ms.is_some_and(|time_ms| self.end.time_ms < time_ms);
         let is_news =
             self.level_ms.is_some_and(|level| is_due || level - self.end.time_ms >= idle_ms);
         if self.received < self.end.revision || (self.waiting.is_empty() && !is_news) {
@@ -193,6 +214,7 @@ impl Backlog {
         }
         end.hashes.drain(..end.hashes.len().saturating_sub(HASHES_MAX));
         end.piece += 1;
+        end.auth = self.auth();
         piece.index.position = end;
         Some(piece)
     }
@@ -203,6 +225,7 @@ impl Backlog {
             // After a long pause, this recorder has used numbers that another had removed as old.
             return Err(Break::Gap("the pieces of two recorders do not fit".to_owned()));
         }
+        self.is_auth_due &= end.auth.map(|it| it.state) != self.auth.map(|it| it.state);
         self.end = end;
         self.drop_what_is_written()
     }

@@ -5,10 +5,11 @@ use super::session::{Ending, Following};
 use super::snapshot_parts::{Parts, fetch, unfit};
 use super::{blocking, now_ms};
 use crate::archive::{Archive, Stretch, StretchId};
-use crate::format::Base;
+use crate::format::{AuthState, Base, Position};
 use crate::time_spec::millis;
 use crate::{Error, Result};
 use rusd_base::clock::{Clock, SystemClock};
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -22,6 +23,9 @@ const RETRY_PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::fro
 /// Snapshots come early by up to this share of their interval, by chance, so that of two recorders
 /// one finds the other's done.
 const EARLY_SHARE: i64 = 10;
+/// Snapshots for changes of users and roles within `--snapshot-every`: each is a whole copy of the
+/// store. Enabling or disabling authentication always causes one.
+const AUTH_SNAPSHOTS_MAX: usize = 8;
 
 /// What outlasts a connection.
 #[derive(Default)]
@@ -32,6 +36,8 @@ pub(super) struct Upkeep {
     tried: Option<Instant>,
     pause: Duration,
     has_told_ready: bool,
+    /// When the last [`AUTH_SNAPSHOTS_MAX`] snapshots with changed users or roles were taken.
+    auth_snapshots: VecDeque<Instant>,
 }
 
 impl Upkeep {
@@ -40,9 +46,10 @@ impl Upkeep {
         let every_ms = millis(on.recorder.options.snapshot_every);
         let chance = i64::from(SystemClock.unix().subsec_nanos());
         let every_ms = every_ms - chance % (every_ms / EARLY_SHARE + 1);
-        let is_due = |newest: &Option<Base>| {
+        let is_due = |upkeep: &Upkeep, newest: &Option<Base>| {
             let backlog = on.backlog.borrow();
             on.recorder.doubted.get().is_some()
+                || upkeep.is_due_for_auth(on)
                 || rules::is_base_due(newest.as_ref(), backlog.end(), now_ms(), every_ms)
         };
         // Only then is it known that this cluster goes on with this stretch.
@@ -53,12 +60,12 @@ impl Upkeep {
                 tracing::info!("the history has a snapshot, and changes are recorded");
                 (on.recorder.ready)();
             }
-            if is_due(&newest) && self.may_try() {
+            if is_due(self, &newest) && self.may_try() {
                 self.try_base(on).await?;
                 continue;
             }
             let next = SystemClock.now() + SURVEY_INTERVAL;
-            until(|| SystemClock.now() >= next || (is_due(&newest) && self.may_try())).await;
+            until(|| SystemClock.now() >= next || (is_due(self, &newest) && self.may_try())).await;
         }
     }
 
@@ -66,6 +73,12 @@ impl Upkeep {
     /// set up wrongly, and a recorder that kept running would seem to protect the cluster.
     pub fn is_fatal(&self, error: &Error) -> bool {
         !self.has_told_ready && error.is_local()
+    }
+
+    fn is_due_for_auth(&self, on: &Following<'_>) -> bool {
+        let every = on.recorder.options.snapshot_every;
+        let recent = self.auth_snapshots.iter().filter(|at| SystemClock.now() - **at < every);
+        on.auth.is_toggled() || on.auth.has_settled_change() && recent.count() < AUTH_SNAPSHOTS_MAX
     }
 
     fn may_try(&self) -> bool {
@@ -81,6 +94,10 @@ impl Upkeep {
                 tracing::info!(revision, "took a snapshot");
                 on.recorder.doubted.update(|doubted| doubted.filter(|at| *at > revision));
                 self.pause = RETRY_PAUSE.0;
+                if on.auth.has_settled_change() {
+                    self.auth_snapshots.push_front(SystemClock.now());
+                    self.auth_snapshots.truncate(AUTH_SNAPSHOTS_MAX);
+                }
             }
             Err(error) if self.is_fatal(&error) => return Err(error),
             Err(error) => tracing::warn!(%error, pause = ?self.pause, "failed to take a snapshot"),
@@ -93,7 +110,8 @@ impl Upkeep {
     async fn take_base(&mut self, on: &Following<'_>) -> Result<i64> {
         let (recorder, stretch) = (on.recorder, on.stretch);
         self.discard(on).await?;
-        let after = on.backlog.borrow().end().clone();
+        let auth = on.backlog.borrow().auth();
+        let after = Position { auth, ..on.backlog.borrow().end().clone() };
         // Another recorder's member may be ahead of this one.
         on.member.revision().await?;
         let scratch = &recorder.archive.habits().scratch;
@@ -159,6 +177,16 @@ async fn survey(on: &Following<'_>) -> Result<Option<Base>> {
     let own = stretches.iter().rfind(|it| it.end.branch == branch).filter(|it| it.id == on.stretch);
     let gone = || Error::Refused("the target was emptied, or another recorder began anew".into());
     let newest = own.ok_or_else(gone)?.bases.last().cloned();
+    if let Some((stretch, base)) = newest.clone().map(|base| (on.stretch, base)) {
+        let read = move |archive: &Archive| AuthState::of_base(archive, stretch, &base);
+        match on.recorder.with_archive(read).await {
+            Ok(state) => on.auth.in_base.set(Some(state)),
+            Err(error) => {
+                tracing::warn!(%error, "failed to read the users of the newest snapshot");
+                on.auth.in_base.set(None);
+            }
+        }
+    }
     let keep_ms = millis(on.recorder.options.keep);
     let prune = move |archive: &Archive| {
         archive.mark()?;

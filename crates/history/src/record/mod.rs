@@ -17,7 +17,7 @@ use backlog::{Backlog, Break};
 use maintenance::Upkeep;
 use rusd_base::clock::{Clock, SystemClock};
 use rusd_pb::etcdserverpb::StatusResponse;
-use session::{Ending, Following, Leases};
+use session::{AuthWatch, Ending, Following, Leases};
 use std::cell::{Cell, RefCell};
 use std::fs::File;
 use std::path::Path;
@@ -183,8 +183,16 @@ impl Recorder<'_> {
             backlog.resume_after(newest.end.time_ms);
         }
         let backlog = RefCell::new(backlog);
-        let hurried = Cell::new(0);
-        Ok(Following { recorder: self, member, may_lose_deletions, stretch, backlog, hurried })
+        let (hurried, auth) = (Cell::new(0), AuthWatch::default());
+        Ok(Following {
+            recorder: self,
+            member,
+            may_lose_deletions,
+            stretch,
+            backlog,
+            hurried,
+            auth,
+        })
     }
 
     async fn begin_stretch(

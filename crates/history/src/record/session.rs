@@ -1,13 +1,13 @@
 //! One stretch written from one member, for as long as that answers.
 //!
-//! Three loops share the backlog on one thread: one reads the watch, one asks where the cluster is,
-//! one writes pieces.
+//! Four loops share the backlog on one thread: one reads the watch, one asks where the cluster is,
+//! one checks for changes of users and roles, one writes pieces.
 
 use super::backlog::{Backlog, Break};
 use super::{Recorder, now_ms};
 use crate::Error;
 use crate::archive::StretchId;
-use crate::format::{Block, Index};
+use crate::format::{AuthState, Block, Index};
 use crate::member::Member;
 use crate::time_spec::millis;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
@@ -23,6 +23,8 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 /// How often the cluster is asked for its revision. Unlike a progress notice of the watch, the
 /// answer holds also on a member that is cut off, and in every version of etcd.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// How often users and roles are checked for changes.
+const AUTH_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// A member is left when so many of these fail in a row; one fails in every election.
 const FAILED_PROBES_MAX: u32 = 2;
 /// And when its watch owes a revision for so many.
@@ -64,6 +66,33 @@ pub struct Following<'a> {
     pub backlog: RefCell<Backlog>,
     /// Calls of [`Following::in_a_hurry`] under way.
     pub hurried: Cell<u32>,
+    pub auth: AuthWatch,
+}
+
+/// The cluster's users and roles, compared with the newest base's.
+#[derive(Default)]
+pub struct AuthWatch {
+    /// `None` while there is no base that can be read.
+    pub in_base: Cell<Option<AuthState>>,
+    /// The last two checks, the newer one second.
+    checks: Cell<[Option<AuthState>; 2]>,
+}
+
+impl AuthWatch {
+    /// Whether authentication was enabled or disabled since the newest base.
+    pub fn is_toggled(&self) -> bool {
+        self.change().is_some_and(|(base, now)| base.is_enabled != now.is_enabled)
+    }
+
+    /// Whether users or roles have changed since the newest base, but not between the last checks.
+    pub fn has_settled_change(&self) -> bool {
+        let [before, now] = self.checks.get();
+        self.change().is_some() && before == now
+    }
+
+    fn change(&self) -> Option<(AuthState, AuthState)> {
+        self.in_base.get().zip(self.checks.get()[1]).filter(|(base, now)| now.is_newer_than(*base))
+    }
 }
 
 /// Why a watch has to be created again.
@@ -102,6 +131,7 @@ impl Following<'_> {
         let Err(ending) = tokio::select! {
             ended = self.receive(&bells) => ended,
             ended = self.probe() => ended,
+            ended = self.follow_auth() => ended,
             ended = self.write(&bells, leases) => ended,
             ended = maintenance => ended,
         };
@@ -208,6 +238,10 @@ impl Following<'_> {
             let asked_ms = now_ms();
             let answer = self.member.revision().await;
             let mut backlog = self.backlog.borrow_mut();
+            if answer.as_ref().is_err_and(Member::is_locked_out) {
+                // etcd lets the watch go on, so changes of the protected store may be recorded.
+                backlog.auth_checked(AuthState::LOCKED_OUT, None);
+            }
             failed = if answer.is_err() { failed + 1 } else { 0 };
             match answer {
                 Ok(revision) if revision >= received => backlog.cluster_was_at(revision, asked_ms),
@@ -221,6 +255,30 @@ impl Following<'_> {
                 return Err(Error::Cluster("the watch is silent".to_owned()).into());
             }
         }
+    }
+
+    async fn follow_auth(&self) -> Result<Infallible> {
+        let mut last = None;
+        loop {
+            // A member that fails is left by `probe`. etcd 3.4 always fails here.
+            last = self.check_auth(last).await.ok();
+            sleep(AUTH_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Returns the state, and the applied index if only this check adds to the log. With that
+    /// result as `last`, an idle cluster is not written to.
+    async fn check_auth(&self, last: Option<(AuthState, u64)>) -> crate::Result<(AuthState, u64)> {
+        let revision = self.member.revision().await?;
+        let applied = self.member.status().await?.raft_applied_index;
+        let (state, index) = match last.filter(|(_, index)| *index == applied) {
+            Some(unchanged) => unchanged,
+            None => (self.member.auth_state().await?, applied + 1),
+        };
+        self.auth.checks.update(|[_, before]| [before, Some(state)]);
+        let is_unchanged = self.auth.in_base.get() == Some(state);
+        self.backlog.borrow_mut().auth_checked(state, is_unchanged.then_some(revision));
+        Ok((state, index))
     }
 
     async fn write(&self, bells: &Bells, leases: &mut Leases) -> Result<Infallible> {
