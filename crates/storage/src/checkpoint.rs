@@ -6,12 +6,13 @@
 //! as bbolt's own transactions do (`checkpoint/incremental.rs`): the file is valid at every
 //! instant, and it stays the same file, so that whoever waits for its lock waits for the right one.
 //! A replacement writes another file and renames it; that is how the first one comes, and how room
-//! that is no longer needed is given back.
+//! that is no longer needed is given back. `superseded.rs` keeps tools from using the old file.
 
 mod incremental;
 mod open_events;
 mod replacement;
 mod retired;
+pub(crate) mod superseded;
 
 use super::engine::{self, Engine, LastLevel, LeaseChanges, View};
 use super::file_times::is_unlinked;
@@ -33,6 +34,8 @@ use std::sync::Arc;
 
 /// etcd removes files whose names begin so when it starts.
 const TEMPORARY: &str = "db.tmp.rusd";
+/// Replaced files that stay open and locked while errors keep them from being made invalid.
+const SUPERSEDED_MAX: usize = 4;
 
 /// Why a checkpoint was not written. The file is what it was.
 #[derive(Debug, thiserror::Error)]
@@ -109,6 +112,8 @@ pub struct Checkpoint {
     current: Option<Current>,
     /// One for each replacement whose file before is still read, or not yet freed.
     retired: Vec<Retired>,
+    /// Replaced files that are still valid, and so must stay locked.
+    superseded: Vec<Arc<File>>,
 }
 
 /// A state that is on the disk and that no meta page names yet.
@@ -140,7 +145,12 @@ impl Prepared {
 impl Checkpoint {
     /// Of the directory `dir`, which has no database file.
     pub fn none(dir: &Path) -> Checkpoint {
-        Checkpoint { dir: dir.to_owned(), current: None, retired: Vec::new() }
+        Checkpoint {
+            dir: dir.to_owned(),
+            current: None,
+            retired: Vec::new(),
+            superseded: Vec::new(),
+        }
     }
 
     /// Of the directory `dir`, whose database file is `file`, locked, and perhaps the last level of
@@ -227,6 +237,7 @@ impl Checkpoint {
             engine.wrote_origin(fingerprint::whole(&current.file)?);
             let last_level = LastLevel::of(&self.path(), current.file.clone(), &current.pins);
             engine.rest_on(last_level.map_err(ImportError::File)?)?;
+            self.superseded.retain(|file| superseded::invalidate(file).is_err());
         }
         Ok(())
     }
@@ -245,6 +256,12 @@ impl Checkpoint {
             .is_some_and(Visits::is_open)
     }
 
+    /// Whether another process, such as `etcdutl defrag`, is seen to wait for the file's lock. A
+    /// replacement would make it fail.
+    pub fn has_waiting_writer(&self) -> bool {
+        self.current.as_ref().is_some_and(|current| superseded::has_waiting_writer(&current.file))
+    }
+
     fn rename(&mut self, replacement: &Replacement, index: u64, engine: &Engine) -> Result<()> {
         let (file, plan) = (replacement.file.clone(), &replacement.plan);
         let path = self.path();
@@ -256,12 +273,13 @@ impl Checkpoint {
         let after = fingerprint::state(&file)?;
         engine.writing_origin([before, after].concat().into())?;
         failpoint::io(failpoint::CHECKPOINT_RENAME).map_err(io)?;
+        let old = self.current.as_ref().map(|current| current.file.clone());
+        let old = old.or_else(|| superseded::open(&path).map(Arc::new));
         std::fs::rename(self.dir.join(TEMPORARY), &path).map_err(io)?;
+        self.superseded.extend(old.filter(|_| self.superseded.len() < SUPERSEDED_MAX));
         let Plan { root, pages, .. } = *plan;
         let txid = self.next_txid();
         let meta = Meta { page_bytes: PAGE_BYTES as u32, root, freelist: None, pages, txid };
-        // The lock of the file before ends here, or with the last who reads it: whoever waited for
-        // it has a file without a name.
         let before = self.current.replace(Current::new(file, meta, index));
         let dir = File::open(&self.dir).and_then(|dir| dir.sync_all());
         if let (Err(_), Some(current)) = (&dir, &mut self.current) {

@@ -1,5 +1,6 @@
 //! The data directory: where things are, and who may use it.
 
+use super::checkpoint::superseded;
 use super::ownership;
 use rusd_base::pinned_path;
 use rustix::fs::FlockOperation;
@@ -7,6 +8,7 @@ use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// Mode of the directories (etcd v3.5.17 `client/pkg/fileutil` PrivateDirMode).
 const DIR_MODE: u32 = 0o700;
@@ -18,6 +20,9 @@ const ENGINE: &str = "fjall";
 /// The probe that tells whether a directory can be written, as etcd's.
 const TOUCH: &str = ".touch";
 pub(super) const LOCK_FILE: &str = "rusd.lock";
+/// `etcdutl defrag` releases the database's lock just before it renames its copy over the file.
+/// After waiting for that lock, a member allows this long for the rename.
+const TOOL_RENAME_PAUSE: Duration = Duration::from_millis(500);
 
 /// Why the directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -52,6 +57,8 @@ pub struct DataDir {
     lock_file: Option<File>,
     /// `member/snap/db`, if there is one, with its flock.
     database: Option<File>,
+    /// A database file of no use, which stays locked so that no tool gets it before it is replaced.
+    forgotten: Option<File>,
 }
 
 impl DataDir {
@@ -77,7 +84,14 @@ impl DataDir {
         touch_dir_all(&snap)?;
         let snap = pinned_path::pin(&snap).map_err(io(&snap))?;
         let database = lock_database(&snap.join("db"))?;
-        Ok(DataDir { member, snap, _directory_lock: directory_lock, lock_file, database })
+        Ok(DataDir {
+            member,
+            snap,
+            _directory_lock: directory_lock,
+            lock_file,
+            database,
+            forgotten: None,
+        })
     }
 
     /// Creates the lock file, once the start will not be refused.
@@ -102,7 +116,12 @@ impl DataDir {
 
     /// There is none that is worth anything; another is about to get its name.
     pub fn forget_database(&mut self) {
-        self.database = None;
+        self.forgotten = self.database.take().or(self.forgotten.take());
+    }
+
+    /// Closes the file of [`DataDir::forget_database`], once a checkpoint has replaced it.
+    pub fn release_forgotten_database(&mut self) {
+        self.forgotten = None;
     }
 
     /// Puts the database that a leader sent with its snapshot at `index` into the place of the one
@@ -117,9 +136,13 @@ impl DataDir {
         // IMPORTANT: locked before it gets the name.
         let Some(file) = lock_database(received)? else { return Ok(false) };
         let (db, snap) = (self.snap_db(), self.snap());
+        let old = superseded::open(&db);
         std::fs::rename(received, &db).map_err(io(&db))?;
         File::open(&snap).and_then(|dir| dir.sync_all()).map_err(io(&snap))?;
-        self.database = Some(file);
+        if let Some(Err(error)) = old.as_ref().map(superseded::invalidate) {
+            tracing::warn!(%error, "failed to invalidate the replaced database file");
+        }
+        (self.database, self.forgotten) = (Some(file), None);
         Ok(true)
     }
 
@@ -232,7 +255,10 @@ fn lock_database(path: &Path) -> Result<Option<File>, DataDirError> {
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
         Err(e) => return Err(io(path)(e)),
     };
-    flock(&file, path)?;
+    if rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
+        flock(&file, path)?;
+        std::thread::sleep(TOOL_RENAME_PAUSE);
+    }
     // Whoever had it may have put another file into its place.
     let same = std::fs::metadata(path).is_ok_and(|named| {
         file.metadata().is_ok_and(|open| (named.dev(), named.ino()) == (open.dev(), open.ino()))
@@ -344,6 +370,39 @@ mod tests {
         std::fs::rename(&other, &db).unwrap();
         drop(held);
         assert_eq!(waiter.join().unwrap(), 2);
+    }
+
+    #[test]
+    fn lock_allows_for_a_tool_that_renames_after_it_has_unlocked() {
+        let tmp = tempfile::tempdir().unwrap();
+        let (db, copy) = (tmp.path().join("db"), tmp.path().join("copy"));
+        std::fs::write(&db, b"x").unwrap();
+        std::fs::write(&copy, b"yz").unwrap();
+        let tool = lock_database(&db).unwrap();
+        let member = std::thread::spawn({
+            let db = db.clone();
+            move || lock_database(&db).unwrap().unwrap().metadata().unwrap().len()
+        });
+        std::thread::sleep(Duration::from_millis(200));
+        drop(tool);
+        std::thread::sleep(Duration::from_millis(20));
+        std::fs::rename(&copy, &db).unwrap();
+        assert_eq!(member.join().unwrap(), 2);
+    }
+
+    #[test]
+    fn forgotten_database_stays_locked_until_it_is_replaced_and_invalid() {
+        let tmp = tempfile::tempdir().unwrap();
+        DataDir::open(tmp.path()).unwrap();
+        let db = tmp.path().join("member/snap/db");
+        std::fs::write(&db, rusd_bbolt::testing::file(1, &[])).unwrap();
+        let (mut dir, tool) = (DataDir::open(tmp.path()).unwrap(), File::open(&db).unwrap());
+        let gets_lock = || rustix::fs::flock(&tool, FlockOperation::NonBlockingLockShared).is_ok();
+        dir.forget_database();
+        assert!(!gets_lock() && rusd_bbolt::Db::open(&tool).is_ok());
+        std::fs::write(dir.snap().join("received"), b"yz").unwrap();
+        assert!(dir.install(&dir.snap().join("received")).unwrap());
+        assert!(gets_lock() && rusd_bbolt::Db::open(&tool).is_err());
     }
 
     #[test]

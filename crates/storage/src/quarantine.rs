@@ -4,6 +4,7 @@
 //! A store may have writes that no other has. So one is deleted only after it was marked as
 //! redundant, and then only for space or beyond [`REDUNDANT_MAX`].
 
+use super::checkpoint::superseded;
 use super::datadir::DataDir;
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -61,9 +62,20 @@ pub fn keep(dir: &DataDir, reason: &str) -> io::Result<PathBuf> {
     unless_missing(fs::rename(&aside, numbered(&member, next)))?;
     fs::create_dir(&aside)?;
     fs::write(aside.join("REASON"), format!("{reason}\n"))?;
-    link(&dir.snap_db(), &aside.join("db"), 0)?;
+    keep_database(&dir.snap_db(), &aside.join("db"))?;
     link(&dir.engine(), &aside.join("engine"), DEPTH_MAX)?;
     Ok(aside)
+}
+
+/// A file that a tool waits for is made invalid when it is replaced, so it is copied if it fits.
+fn keep_database(from: &Path, to: &Path) -> io::Result<()> {
+    if fs::File::open(from).is_ok_and(|file| superseded::has_waiting_writer(&file)) {
+        if fs::copy(from, to).and_then(|_| fs::File::open(to)?.sync_all()).is_ok() {
+            return Ok(());
+        }
+        unless_missing(fs::remove_file(to))?;
+    }
+    link(from, to, 0)
 }
 
 /// Tables may go meanwhile, and a missing file may be the very damage.

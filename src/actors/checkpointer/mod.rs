@@ -485,6 +485,8 @@ impl Worker {
         let bytes = self.parts.reader.size_in_use_bytes();
         let result = if is_optional && !space::has_room(&self.parts.dir, bytes, RESUME_MARGINS) {
             Err(format!("the disk has no space for a copy of {bytes} bytes"))
+        } else if is_optional && self.parts.checkpoint.has_waiting_writer() {
+            Err("another process waits for the lock of the database file".to_owned())
         } else {
             self.write(Way::Replace, true).map_err(|error| {
                 let is_interrupted = is_optional && matches!(error, CheckpointError::Stopped);

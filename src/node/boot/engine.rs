@@ -181,8 +181,11 @@ pub(super) fn open_checkpoint(dir: &mut DataDir, engine: &Engine) -> Result<Chec
     let written = checkpoint
         .prepare(engine, Way::Replace, 0, &mut || true)
         .and_then(|prepared| checkpoint.publish(prepared, engine));
-    if let Err(error) = written {
-        tracing::error!(%error, "failed to write the first checkpoint; it is tried again");
+    match written {
+        Ok(()) => dir.release_forgotten_database(),
+        Err(error) => {
+            tracing::error!(%error, "failed to write the first checkpoint; it is tried again");
+        }
     }
     Ok(checkpoint)
 }

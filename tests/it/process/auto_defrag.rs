@@ -49,6 +49,15 @@ async fn auto_defrag_shrinks_the_file_unless_disabled_and_leaves_alarms() {
 }
 
 #[tokio::test]
+async fn auto_defrag_leaves_the_file_to_a_waiting_tool() {
+    let member = single_with(&["--quota-backend-bytes=130000000"], "").await;
+    fill_and_free(&member, 0).await;
+    let tool = super::copies::waiting_tool(&member);
+    member.logged("another process waits for the lock of the database file").await;
+    assert!(super::copies::is_usable(&tool) && file_bytes(&member) > 110_000_000);
+}
+
+#[tokio::test]
 async fn auto_defrag_gives_up_on_a_full_disk() {
     let flag = tempfile::tempdir().unwrap();
     let full = flag.path().join("full");

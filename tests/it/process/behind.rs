@@ -147,6 +147,16 @@ async fn behind_member_is_not_left_with_threads_that_give_way_to_all_others() {
 }
 
 #[tokio::test]
+async fn behind_member_leaves_no_stale_file_to_a_waiting_tool() {
+    let (mut members, at, behind) = one_behind().await;
+    let tool = super::copies::waiting_tool(&members[behind]);
+    members[behind].run(BRIEF).await;
+    members[behind].logged(APPLIED).await;
+    assert!(!super::copies::is_usable(&tool));
+    assert_same(&members[behind], &members[at]).await;
+}
+
+#[tokio::test]
 async fn behind_member_that_was_asleep_tells_its_watchers_everything() {
     let mut members = start(self::members(3, FLAGS), BRIEF).await;
     let [at, behind, third] = roles(&members).await;

@@ -3,7 +3,7 @@
 use super::checkpoint::names;
 use super::daemon::{Member, members, roles, single, single_with, start};
 use rusd::pb::etcdserverpb as rpc;
-use rusd::storage::bbolt::PAGE_BYTES;
+use rusd::storage::bbolt::{Db, PAGE_BYTES};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -102,6 +102,36 @@ async fn checkpoints_wait_for_a_program_that_copies_the_database() {
     drop(reader);
     let index = member.status().await.raft_applied_index;
     member.measures("rusd_checkpoint_index", &index.to_string()).await;
+}
+
+/// Opens the database file as `etcdutl defrag` does before it waits for the lock.
+pub(super) fn waiting_tool(member: &Member) -> fs::File {
+    fs::OpenOptions::new().read(true).write(true).open(path(member, "snap/db")).unwrap()
+}
+
+/// bbolt initializes an empty file, so that would be usable too.
+pub(super) fn is_usable(file: &fs::File) -> bool {
+    Db::open(file).is_ok() || file.metadata().unwrap().len() == 0
+}
+
+#[tokio::test]
+async fn defragmentation_leaves_the_old_file_to_backups_but_not_to_a_waiting_tool() {
+    let mut member = single("").await;
+    let expected = put_many(&member, 3).await;
+    let defragment = async |member: &Member| {
+        member.maintenance().defragment(rpc::DefragmentRequest {}).await.unwrap();
+    };
+    let backup = fs::File::open(path(&member, "snap/db")).unwrap();
+    defragment(&member).await;
+    assert!(is_usable(&backup));
+    fs::hard_link(path(&member, "snap/db"), aside(&member, "link")).unwrap();
+    defragment(&member).await;
+    assert!(is_usable(&fs::File::open(aside(&member, "link")).unwrap()));
+    let tool = waiting_tool(&member);
+    defragment(&member).await;
+    assert!(!is_usable(&tool));
+    member.restart("").await;
+    assert_eq!(revision(&member).await, expected);
 }
 
 #[tokio::test]
