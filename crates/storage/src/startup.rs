@@ -4,6 +4,7 @@
 //! The rule: where etcd would start and serve the right data, so does rusd. The engine is a cache
 //! and has no say, unless it has what the database file lacks.
 
+use super::datadir::LOCK_FILE;
 use super::engine::Engine;
 use super::file_times::FileTimes;
 use super::initial_state::Beginning;
@@ -78,13 +79,23 @@ pub fn plan(
     Ok(StartPlan { ignored_note, ..plan })
 }
 
-/// Whether a backup without a sync note, such as an etcd's, was copied over the directory.
+/// Whether a backup without a sync note was copied over the directory: an etcd's, or one that
+/// leaves out `*.tmp`. Damage to the WAL alone must not look like that, although the member's last
+/// checkpoint is later than the note, too.
 fn is_restored_backup(broken: &Broken, files: StoreFiles<'_>) -> bool {
     let (Some(noted_at), Some(database)) = (broken.overwritten_after, files.database) else {
         return false;
     };
-    database.metadata().is_ok_and(|found| FileTimes::of(&found).changed > noted_at)
-        && !checkpoint::is_known_to(files.engine_dir, database)
+    let times = |path: &Path| Some(FileTimes::of(&std::fs::metadata(path).ok()?));
+    // As `cp -a`, `rsync -a` and `tar` leave a file. No write can.
+    let is_set_back = |file: FileTimes| file.changed > noted_at && file.modified <= noted_at;
+    let Ok(found) = database.metadata().map(|found| FileTimes::of(&found)) else { return false };
+    let keeps_times = is_set_back(found) && times(&broken.file).is_some_and(is_set_back);
+    // A member never writes to its lock file, but a copy without times does.
+    let lock_file = times(&files.engine_dir.with_file_name(LOCK_FILE));
+    let is_copied = keeps_times || lock_file.is_some_and(|file| file.modified > noted_at);
+    found.changed > noted_at
+        && (is_copied || !checkpoint::is_known_to(files.engine_dir, database))
         && import::consistent_index(database).is_ok_and(|index| index <= broken.found.index)
 }
 

@@ -157,6 +157,30 @@ async fn cold_backup_of_an_etcd_starts_over_newer_files_and_markers() {
 }
 
 #[tokio::test]
+async fn cold_backup_without_tmp_files_starts_over_newer_files() {
+    for (flags, is_killed) in [("-a", false), ("-r", false), ("-a", true), ("-r", true)] {
+        let mut member = single("").await;
+        let expected = put_many(&member, 3).await;
+        match is_killed {
+            true => member.kill(),
+            false => member.stop().await,
+        }
+        let backup = aside(&member, "backup");
+        copy("-a", &member.data_dir(), &backup);
+        fs::remove_file(backup.join("member/wal/rusd-synced.tmp")).unwrap();
+        member.run("").await;
+        put_many(&member, 20).await;
+        member.stop().await;
+        copy(flags, &backup, &member.data_dir());
+        assert_eq!(check(&member), Some(1), "{flags} {is_killed}");
+        member.run("").await;
+        assert_eq!(member.put("new", "v").await.unwrap(), expected + 1);
+        member.restart("").await;
+        assert_eq!(revision(&member).await, expected + 1);
+    }
+}
+
+#[tokio::test]
 async fn older_database_starts_once_the_snap_files_are_deleted_and_check_agrees() {
     let mut member = single_with(&["--snapshot-count=10"], "").await;
     member.stop().await;
