@@ -37,8 +37,11 @@ func play(s schedule, server, etcdutl, dir string, awaitOpponent func()) (result
 		step.During("start", c.start)
 		awaitOpponent()
 		schedulingDelay = measureSchedulingDelay()
-		clients := startLoad(c)
-		c.warmUp()
+		var clients *load
+		step.During("before any fault", func() {
+			clients = startLoad(c)
+			c.warmUp()
+		})
 		c.playFaults()
 		clients.endLeasing()
 		if s.losesOnlyCopy() {
