@@ -105,7 +105,7 @@ func rollBack(c *cluster, target *member) {
 }
 
 // proofOfLoss matches what etcd and rusd log when a leader's commit index is beyond their own log.
-var proofOfLoss = regexp.MustCompile(`tocommit|commit.*(beyond|behind|past)`)
+var proofOfLoss = regexp.MustCompile(`tocommit|commits beyond the log|lacks entries`)
 
 // awaitProofOfLoss reads the member's log often, since rusd goes on to fetch the lost entries within milliseconds.
 func (c *cluster) awaitProofOfLoss(m *member) bool {

@@ -112,7 +112,8 @@ func printVerdict(s namedSchedule, runs []run, failures []string, elapsed time.D
 	for _, failure := range failures {
 		fmt.Println("  " + failure)
 	}
-	if verbose || len(failures) > 0 {
+	// A schedule that passed with a step left out has shown less than its text says.
+	if verbose || len(failures) > 0 || len(runs[len(runs)-1].rusd.Notes) > 0 {
 		for i, r := range runs {
 			fmt.Printf("  run %d: %s\n", i+1, strings.Join(r.describe(), "\n    "))
 		}
