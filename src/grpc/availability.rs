@@ -1,6 +1,6 @@
 //! What calls get from a member that cannot serve them (`rusd_cluster::lifecycle`).
 
-use crate::actors::published::Published;
+use crate::actors::handle::NodeHandle;
 use http::{HeaderMap, HeaderName};
 use rusd_base::error::Error;
 use rusd_cluster::lifecycle::{CallKind, Lifecycle};
@@ -50,11 +50,13 @@ pub(super) fn admit(
 }
 
 /// Returns the status that ends an open stream, once the member stops serving its kind.
-pub(super) async fn interrupt(shared: &Published, kind: CallKind) -> Status {
+pub(super) async fn interrupt(node: NodeHandle, kind: CallKind) -> Status {
+    // A node without state of its own has no lifecycle.
+    let Some(core) = node.core() else { return std::future::pending().await };
     // A snapshot that was fit to be a backup when it began still is.
     let kind = if kind == CallKind::Snapshot { CallKind::Local } else { kind };
-    shared.lifecycle().stops_serving(kind).await;
-    with_state(Error::Unhealthy.into(), shared.lifecycle().get())
+    core.shared.lifecycle().stops_serving(kind).await;
+    with_state(Error::Unhealthy.into(), core.shared.lifecycle().get())
 }
 
 fn with_state(mut status: Status, lifecycle: Lifecycle) -> Status {

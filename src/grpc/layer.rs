@@ -83,11 +83,8 @@ where
     if method.kind != Kind::Unary && requires_leader(request.headers()) {
         interrupts.push(Box::pin(leader_lost(edge.node.clone(), edge.options.election_timeout)));
     }
-    if method.kind != Kind::Unary
-        && let Some(core) = edge.node.core()
-    {
-        let shared = core.shared.clone();
-        interrupts.push(Box::pin(async move { availability::interrupt(&shared, kind).await }));
+    if method.kind != Kind::Unary {
+        interrupts.push(Box::pin(availability::interrupt(edge.node.clone(), kind)));
     }
     head.trace = edge.options.tracer.as_ref().map(|tracer| tracer.coming(&request));
     head.activity = Some(&edge.options.activity).filter(|it| it.records_calls()).cloned();

@@ -38,8 +38,8 @@ impl FileTimes {
     }
 }
 
-/// Whether `path` no longer names this open file, which was deleted, moved or replaced. False if the
-/// system cannot tell.
+/// Whether `path` no longer names this open file, which was deleted, moved or replaced. False if
+/// the system cannot tell.
 pub(crate) fn is_unlinked(file: &File, path: &Path) -> bool {
     match (std::fs::metadata(path), file.metadata()) {
         (Ok(named), Ok(open)) => (named.dev(), named.ino()) != (open.dev(), open.ino()),

@@ -1,8 +1,8 @@
 //! Makes a sound database of a damaged one, without the help of another member.
 //!
 //! A page with one flipped bit is corrected. In a page with wider damage that can still be parsed,
-//! the keys and revisions are taken as they are read, and no value is trusted. A page that cannot be
-//! parsed hides which keys it changed, so only an operator can decide to go on without it.
+//! the keys and revisions are taken as they are read, and no value is trusted. A page that cannot
+//! be parsed hides which keys it changed, so only an operator can decide to go on without it.
 
 use super::snap::{Received, SnapError};
 use bytes::Bytes;

@@ -31,7 +31,7 @@ pub(crate) const FAILED: i32 = 2;
 #[derive(Debug, FromArgs)]
 #[argh(
     help_triggers("-h", "--help", "help"),
-    note = "Exit codes: 0 no current key is lost, 1 the snapshot lacks something, 2 none was written"
+    note = "Exit codes: 0 no current key is lost, 1 the snapshot lacks something, 2 no snapshot"
 )]
 pub struct SalvageOptions {
     /// the WAL directory, if it is not member/wal in the data directory

@@ -30,9 +30,9 @@ use std::time::{Duration, Instant};
 /// Pauses between attempts: doubled from the first to the last.
 const RETRY_MIN: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(8);
-/// A member whose engine has failed exits when nobody has offered a store for so long, if the quorum
-/// can do without it: a start rebuilds the engine. Any other waits, and votes, for as long as it
-/// takes.
+/// A member whose engine has failed exits when nobody has offered a store for so long, if the
+/// quorum can do without it: a start rebuilds the engine. Any other waits, and votes, for as long
+/// as it takes.
 const NO_OFFER_MAX: Duration = Duration::from_secs(60);
 
 /// Why a member that is alone exits without a store.

@@ -1,5 +1,5 @@
-//! Repairs a damaged database file from itself (`storage/salvage.rs`), for a member to which no peer
-//! offers a store. The result is installed as a peer's store would be.
+//! Repairs a damaged database file from itself (`storage/salvage.rs`), for a member to which no
+//! peer offers a store. The result is installed as a peer's store would be.
 
 use rusd_base::ids::MemberId;
 use rusd_rafthttp::stores::Fetched;
@@ -19,8 +19,8 @@ pub(super) enum NotRepaired {
     Impossible(String),
 }
 
-/// Makes a repaired copy of the database in `snap_dir`. `give_up` is called once that is known to be
-/// possible, and returns when the file no longer changes. Blocks.
+/// Makes a repaired copy of the database in `snap_dir`. `give_up` is called once that is known to
+/// be possible, and returns when the file no longer changes. Blocks.
 pub(super) fn repair(
     snap_dir: &Path,
     own: MemberId,

@@ -137,21 +137,24 @@ fn boot_tells_a_damaged_database_from_a_changed_one() {
     let db = dir.path().join("member/snap/db");
     let (bytes, engine) = (std::fs::read(&db).unwrap(), dir.path().join("member/fjall"));
     let at = bytes.windows(4).position(|key| key == b"k150").unwrap();
-    let changed = |at: usize| {
+    let changed = |range: std::ops::Range<usize>| {
         let mut bytes = bytes.clone();
-        bytes[at] ^= 1;
+        bytes[range].iter_mut().for_each(|byte| *byte ^= 1);
         std::fs::write(&db, bytes).unwrap();
     };
     // Written again as it was, as by a copy: no transaction, no other row.
     std::fs::write(&db, &bytes).unwrap();
     assert_eq!(boot_revision(&config), 199);
-    // A row that is another, by no transaction.
-    changed(at);
-    let error = boot(&config, &Nobody).err().unwrap();
+    // A row that is another, by no transaction. The member starts without a store, to repair it.
+    changed(at..at + 1);
+    let booted = boot(&config, &Nobody).unwrap();
+    let error = booted.state.machine.damage().unwrap().to_string();
+    booted.engine.close().unwrap();
+    drop(booted);
     assert!(error.contains("snap/db: bbolt: page"), "{error}");
     assert!(error.contains("its checksum differs"), "{error}");
     // A page that is none: nothing else has these rows, with the engine or without.
-    changed(at / 4096 * 4096 + 8);
+    changed(at / 4096 * 4096..at / 4096 * 4096 + 16);
     let error = boot(&config, &Nobody).err().unwrap();
     assert!(error.contains("snap/db: bbolt: page"), "{error}");
     std::fs::remove_dir_all(&engine).unwrap();

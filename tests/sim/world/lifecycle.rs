@@ -1,5 +1,5 @@
-//! The members' lifecycles, and the faults that only they handle: disks without free space, and logs
-//! that are rolled back.
+//! The members' lifecycles, and the faults that only they handle: disks without free space, and
+//! logs that are rolled back.
 
 use super::{Event, World};
 use crate::bug::Bug;
@@ -16,8 +16,8 @@ const OUT_OF_SPACE_MAX: u64 = 8_000_000;
 pub(super) const LOG_BEHIND: &str = "but this member has acknowledged";
 
 impl World {
-    /// Whether members follow their lifecycles. The seeds at which `main.rs` finds the other planted
-    /// bugs assume that they do not.
+    /// Whether members follow their lifecycles. The seeds at which `main.rs` finds the other
+    /// planted bugs assume that they do not.
     pub(super) fn has_lifecycles(&self) -> bool {
         matches!(self.bug, None | Some(Bug::LostEntryForgotten))
     }

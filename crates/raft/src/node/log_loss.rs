@@ -109,7 +109,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
                 let is_restored = self.driver.is_freshly_restored();
                 self.note_proof(if is_restored { Proof::Restored } else { Proof::Lost }(entry));
             }
-            // A later leader knows nothing of the acknowledgement, so its heartbeats refute nothing.
+            // A later leader does not know of the acknowledgement: its heartbeats refute nothing.
             Ok(()) if kind == MsgHeartbeat && self.lost_entry().is_some_and(|l| term <= l.term) => {
                 self.log_loss.iter_mut().for_each(|loss| loss.since_heartbeat = 0);
             }

@@ -8,7 +8,7 @@ use crate::space;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// The most that one start takes, and the part of the unused allocation: later starts need some too.
+/// The most that one start takes, and its share of the unused allocation. Later starts need some.
 const LENT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 const LENT_PART: u64 = 4;
 
