@@ -50,3 +50,14 @@ async fn every_format_opens_whole() {
         assert_whole(&member, archive).await;
     }
 }
+
+/// The sample is of a single member that has repaired a damaged page.
+#[tokio::test]
+async fn format_3_keeps_a_lost_value_from_clients() {
+    let mut member = member_of("format-3.tar.gz");
+    member.run("").await;
+    let get = |key: &'static str| rpc::RangeRequest { key: key.into(), ..Default::default() };
+    assert_eq!(member.kv().range(get("lost")).await.unwrap_err().code(), tonic::Code::DataLoss);
+    let intact = member.kv().range(get("intact")).await.unwrap().into_inner();
+    assert!(intact.header.unwrap().revision == 7 && intact.kvs[0].ends_with(b"newest"));
+}

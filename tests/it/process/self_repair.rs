@@ -18,8 +18,8 @@ fn value(key: &str) -> Vec<u8> {
     [if key == "b" { MARK } else { b"intact" }, &[b'0'; 3_000]].concat()
 }
 
-/// Writes keys `a` to `f` under `watched/`, of which `b` is marked and shares its page with `a`. The log is not
-/// needed for them afterwards.
+/// Writes keys `a` to `f` under `watched/`, of which `b` is marked and shares its page with `a`.
+/// The log is not needed for them afterwards.
 async fn fill(member: &Member) {
     for key in ["a", "b", "c", "d", "e", "f"] {
         member.put(format!("watched/{key}"), value(key)).await.unwrap();
@@ -111,6 +111,9 @@ async fn lone_member_serves_all_but_the_values_of_a_page_with_wider_damage() {
     assert!(code == Some(2) && text.contains("Stop the member first"), "{text}");
 
     member.stop().await;
+    let mut check = Command::new(env!("CARGO_BIN_EXE_rusd"));
+    let report = check.arg("check-data").arg(member.data_dir()).output().unwrap().stdout;
+    assert!(String::from_utf8_lossy(&report).contains("revisions were lost: see rusd salvage"));
     let (code, text, keys) = salvage(&member.data_dir());
     assert!(code == Some(1) && text.contains("lost       key watched/b (revision 3)"), "{text}");
     assert_eq!(keys, ["c", "d", "e", "f", "a"]);

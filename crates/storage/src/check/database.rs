@@ -59,7 +59,8 @@ pub(super) fn check<'a>(
             return Ok(None);
         }
     };
-    let (db, totals, meta, revision) = found;
+    let remark = found.lost_values_remark();
+    let Contents { db, totals, meta, revision, .. } = found;
     let number = |name: &str| meta.get(name).copied().unwrap_or(0);
     let (index, term) = (number("consistent_index"), number("term"));
     let commit = log.hard_state.commit;
@@ -71,7 +72,7 @@ pub(super) fn check<'a>(
     let ahead = if index > commit { ", ahead of the log's commit index" } else { "" };
     let text = format!(
         "{} rows in {} buckets, {} of {} pages free, up to entry {index}{ahead} and revision \
-         {revision}",
+         {revision}{remark}",
         totals.rows,
         totals.buckets,
         totals.free_pages,
@@ -112,17 +113,41 @@ pub(super) fn main(key: &[u8]) -> std::result::Result<i64, String> {
     Ok(i64::from_be_bytes(*main))
 }
 
-type DatabaseParts<'a> = (Db<&'a File>, bbolt::Totals, BTreeMap<String, u64>, i64);
+/// What a pass over a whole database file has found.
+pub(super) struct Contents<'a> {
+    pub db: Db<&'a File>,
+    pub totals: bbolt::Totals,
+    /// The numbers in the bucket `meta`.
+    pub meta: BTreeMap<String, u64>,
+    /// The newest revision.
+    pub revision: i64,
+    /// How many revisions a repair has marked as unverified.
+    lost_values: u64,
+}
 
-/// The file as a whole, the numbers of its bucket `meta`, and its newest revision.
+impl Contents<'_> {
+    /// An addition to the report, since etcd would serve these values as they are. Empty for none.
+    pub fn lost_values_remark(&self) -> String {
+        match self.lost_values {
+            0 => String::new(),
+            count => format!("; the values of {count} revisions were lost: see rusd salvage"),
+        }
+    }
+}
+
+/// Reads and verifies the whole file.
 pub(super) fn read<'a>(
     check: &mut Check<'_>,
     file: &'a File,
-) -> std::result::Result<DatabaseParts<'a>, Unusable> {
+) -> std::result::Result<Contents<'a>, Unusable> {
     let db = Db::open(file)?;
     let total = u64::from(db.meta().page_bytes) * db.meta().pages;
     let report = RefCell::new(&mut *check.report);
-    let totals = Db::open(Watched { file, read: Cell::new(0), total, report })?.check()?;
+    let mut lost_values = 0;
+    let watched = Db::open(Watched { file, read: Cell::new(0), total, report })?;
+    let totals = watched.check_visiting(&mut |bucket, _, row| {
+        lost_values += u64::from(bucket == b"key" && rusd_mvcc::unverified::is_marked(row));
+    })?;
     let missing = || Unusable::Rows("there is no bucket meta".to_owned());
     let numbers = db.bucket(b"meta")?.ok_or_else(missing)?;
     let mut meta = BTreeMap::new();
@@ -149,5 +174,5 @@ pub(super) fn read<'a>(
         Some(Err(error)) => return Err(error.into()),
         None => 0,
     };
-    Ok((db, totals, meta, revision))
+    Ok(Contents { db, totals, meta, revision, lost_values })
 }

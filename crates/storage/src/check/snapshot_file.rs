@@ -48,10 +48,11 @@ pub fn check_snapshot(path: &Path, report: &mut dyn Report) -> Result<Verdict> {
         return Ok(verdict);
     }
     match database::read(&mut check, &file) {
-        Ok((_, totals, _, revision)) => {
-            let (rows, buckets) = (totals.rows, totals.buckets);
+        Ok(found) => {
+            let (rows, buckets, revision) =
+                (found.totals.rows, found.totals.buckets, found.revision);
             let text = format!("{rows} rows in {buckets} buckets, up to revision {revision}");
-            check.find(Verdict::Sound, path, text);
+            check.find(Verdict::Sound, path, text + &found.lost_values_remark());
         }
         Err(Unusable::File(rusd_bbolt::Error::Io { source, .. }))
             if source.kind() != std::io::ErrorKind::UnexpectedEof =>
