@@ -19,6 +19,9 @@ use rusd_pb::raftpb::{
 const FIRST_CAMPAIGN_TICKS: usize = 2;
 /// Ticks between the campaigns of the voters after that.
 const CAMPAIGN_STEP_TICKS: usize = 2;
+/// The context of a vote request whose candidate lets leases outlast an early election. etcd sends
+/// none but for a leadership transfer, and ignores this one.
+const EARLY_VOTE_CONTEXT: &[u8] = b"CampaignEarly";
 
 /// etcd's settings that a flag or the cluster's size decides.
 #[derive(Clone, Copy, Debug)]
@@ -63,6 +66,13 @@ pub(super) struct Work {
     pub(super) committed: Vec<Entry>,
 }
 
+/// Whether this asks for a vote or a pre-vote, and has no context.
+fn is_plain_vote_request(message: &Message) -> bool {
+    use MessageType::{MsgRequestPreVote, MsgRequestVote};
+    matches!(message.get_msg_type(), MsgRequestPreVote | MsgRequestVote)
+        && message.context.is_empty()
+}
+
 /// Whether a follower's or candidate's message says nothing that its disk has to stand by. A
 /// leader's never do: it counts itself only when its own save is over. The answer to a heartbeat of
 /// a term that is not saved yet does no harm: whoever has committed in a later term has it on the
@@ -90,6 +100,8 @@ pub struct Driver<A: Archive> {
     /// The newest hard state that was handed to the disk.
     pub(super) state_saved: HardState,
     acks_commits: bool,
+    /// What [`Driver::report_refusal`] has cut off the election timeout, and has not passed yet.
+    early_ticks: usize,
 }
 
 impl<A: Archive> Driver<A> {
@@ -123,6 +135,7 @@ impl<A: Archive> Driver<A> {
             saving: Saving::new(state_saved.term),
             state_saved,
             acks_commits: false,
+            early_ticks: 0,
         })
     }
 
@@ -167,6 +180,7 @@ impl<A: Archive> Driver<A> {
     /// One heartbeat interval has passed. Whoever is the only voter does not campaign while its log
     /// is on its way to the disk: it would lead at once, and raft takes a leader's log to be there.
     pub fn tick(&mut self) {
+        self.early_ticks = self.early_ticks.saturating_sub(1);
         let leads = self.raw.raft.state == StateRole::Leader;
         if leads || !self.is_single_voter() || !self.is_saving() {
             self.raw.tick();
@@ -258,6 +272,10 @@ impl<A: Archive> Driver<A> {
         validate::admit(&message, position, |index| log.term(index).ok())?;
         let asks = [MessageType::MsgAppendResponse, MessageType::MsgReadIndex];
         if self.leads_from_outside() && asks.contains(&message.get_msg_type()) {
+            return Ok(());
+        }
+        // An etcd that wins counts on the voters having waited, when it extends the leases.
+        if self.early_ticks > 0 && is_plain_vote_request(&message) {
             return Ok(());
         }
         self.fit_window(message.from);
@@ -397,9 +415,9 @@ impl<A: Archive> Driver<A> {
     }
 
     /// The port of a peer refuses connections: its process has ended. If that led, and is silent,
-    /// this member no longer waits out an election timeout for it, nor refuses others its pre-vote
-    /// for its sake. The voters then campaign one after another, so that votes are not split. That
-    /// a leader is thought gone which is not costs an election at most.
+    /// this member no longer waits out an election timeout for it, nor refuses other rusd members
+    /// its pre-vote for its sake. The voters then campaign one after another, so that votes are not
+    /// split. That a leader is thought gone which is not costs an election at most.
     pub fn report_refusal(&mut self, id: MemberId) {
         let (member, raft) = (self.member, &mut self.raw.raft);
         let (waited, timeout) = (raft.election_elapsed, raft.election_timeout());
@@ -410,6 +428,7 @@ impl<A: Archive> Driver<A> {
         let voters = raft.prs().conf().voters().ids();
         let before = voters.iter().filter(|&voter| voter < member.0 && voter != id.0).count();
         let pause = FIRST_CAMPAIGN_TICKS + CAMPAIGN_STEP_TICKS * before;
+        self.early_ticks = timeout - waited;
         raft.election_elapsed = timeout;
         raft.set_randomized_election_timeout((timeout + pause).min(2 * timeout - 1));
     }
@@ -460,6 +479,10 @@ impl<A: Archive> Driver<A> {
         }
         let mut ready = self.raw.ready();
         let (mut messages, mut later) = (ready.take_messages(), ready.take_persisted_messages());
+        for request in messages.iter_mut().chain(&mut later).filter(|it| is_plain_vote_request(it))
+        {
+            request.context = Bytes::from_static(EARLY_VOTE_CONTEXT);
+        }
         let term = self.raw.raft.term;
         if term > self.saving.term {
             // Only who votes alone leads before its term is on disk. After a power cut it would

@@ -412,6 +412,25 @@ fn a_leader_whose_port_refuses_is_not_waited_for() {
 }
 
 #[test]
+fn an_etcd_candidate_gets_no_vote_before_the_election_timeout() {
+    let mut voter = led(3).remove(2);
+    voter.tick();
+    voter.report_refusal(MemberId(1));
+    let msg_type = MessageType::MsgRequestPreVote as i32;
+    let request =
+        Message { msg_type, from: 2, to: 3, term: 3, index: 9, log_term: 2, ..Message::default() };
+    let is_granted = |_: &usize| {
+        let mut outside = Outside::default();
+        voter.step(request.clone()).unwrap();
+        run(&mut voter, &mut outside);
+        voter.tick();
+        let granted = MessageType::MsgRequestPreVoteResponse;
+        outside.mail.iter().any(|message| message.get_msg_type() == granted && !message.reject)
+    };
+    assert_eq!((1..20).find(is_granted), Some(10));
+}
+
+#[test]
 fn a_member_that_is_far_behind_gets_the_log_a_little_at_a_time() {
     /// Entries so large that each is a message.
     struct Large;
