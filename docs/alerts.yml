@@ -27,6 +27,9 @@ groups:
       - alert: EtcdDiskFull
         expr: rusd_disk_full{job="etcd"} > 0
         for: 1m
+      - alert: EtcdMemberNotServing
+        expr: rusd_member_state{job="etcd", state=~"disk-stalled|log-behind"} > 0
+        for: 1m
       - alert: EtcdFilesNearlyUsed
         expr: process_open_fds{job="etcd"} / process_max_fds{job="etcd"} > 0.8
         for: 10m
