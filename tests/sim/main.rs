@@ -242,7 +242,7 @@ fn members_that_begin_where_the_store_does_are_found() {
 
 #[test]
 fn members_that_the_transport_does_not_hear_of_are_found() {
-    finds(Bug::PeersForgotten, 2_309, |plan| plan.churn && plan.snapshots, &["liveness"]);
+    finds(Bug::PeersForgotten, 3_778, |plan| plan.churn && plan.snapshots, &["liveness"]);
 }
 
 #[test]
@@ -300,5 +300,5 @@ fn lifecycles_keep_the_invariants_with_full_disks_and_rolled_back_logs() {
 fn a_forgotten_loss_of_entries_is_found() {
     let kinds = ["leader completeness", "log matching", "lost write", "another history"];
     let rolls_back = |plan: Plan| plan.founders == 3 && !plan.snapshots && !plan.churn;
-    finds(Bug::LostEntryForgotten, LIFECYCLE_FROM, rolls_back, &kinds);
+    finds(Bug::LostEntryForgotten, LIFECYCLE_FROM + 29, rolls_back, &kinds);
 }

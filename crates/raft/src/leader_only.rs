@@ -8,8 +8,8 @@ use bytes::Bytes;
 use std::time::{Duration, Instant};
 
 /// A round that is not answered within this time drops what waits for it; whoever proposed asks
-/// again.
-const ROUND_TIMEOUT: Duration = Duration::from_millis(500);
+/// again. Raft repeats the round with each heartbeat, so this only has to exceed any round trip.
+const ROUND_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Round {
     context: u64,
@@ -100,6 +100,15 @@ mod tests {
         assert!(held.ask(leading(5), now, 4));
         assert_eq!(held.confirmed(4, leading(5)), ["late"]);
         assert!(held.is_idle());
+    }
+
+    #[test]
+    fn a_round_over_a_slow_link_is_confirmed() {
+        let (mut held, now) = (LeaderOnly::default(), Instant::now());
+        held.push(5, vec!["a".into()]);
+        assert!(held.ask(leading(5), now, 1));
+        assert!(!held.ask(leading(5), now + Duration::from_secs(5), 2));
+        assert_eq!(held.confirmed(1, leading(5)), ["a"]);
     }
 
     #[test]
