@@ -3,9 +3,7 @@
 //! `RUSD_DNS_SERVER` can name one as `ADDRESS:PORT`: a Consul beside this member, or a test's.
 
 use super::resolv_conf::ResolvConf;
-use hickory_resolver::config::{
-    NameServerConfig, ResolveHosts, ResolverConfig, ServerOrderingStrategy,
-};
+use hickory_resolver::config::{NameServerConfig, ResolveHosts, ResolverConfig};
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::rr::{Name, RData};
@@ -45,7 +43,8 @@ impl Target {
 
 /// Servers to ask. Made for each question: there are few, and the configuration may have changed.
 pub struct Dns {
-    resolver: TokioResolver,
+    /// One for each server, since a resolver has a single deadline for all of its servers.
+    resolvers: Vec<TokioResolver>,
     conf: ResolvConf,
 }
 
@@ -102,7 +101,7 @@ impl Dns {
     }
 
     fn with(conf: ResolvConf, port: Option<u16>) -> Result<Dns, String> {
-        let server = |ip: &IpAddr| {
+        let resolver = |ip: &IpAddr| {
             let mut server = match conf.tcp {
                 true => NameServerConfig::tcp(*ip),
                 false => NameServerConfig::udp_and_tcp(*ip),
@@ -110,33 +109,52 @@ impl Dns {
             for way in &mut server.connections {
                 way.port = port.unwrap_or(way.port);
             }
-            server
+            let config = ResolverConfig::from_parts(None, vec![], vec![server]);
+            let mut builder =
+                Resolver::builder_with_config(config, TokioRuntimeProvider::default());
+            let options = builder.options_mut();
+            // `in_turn` repeats the questions.
+            (options.timeout, options.attempts) = (conf.timeout, 0);
+            options.use_hosts_file = ResolveHosts::Never;
+            builder.build().map_err(|error| words(&error))
         };
-        let config =
-            ResolverConfig::from_parts(None, vec![], conf.servers.iter().map(server).collect());
-        let mut builder = Resolver::builder_with_config(config, TokioRuntimeProvider::default());
-        let options = builder.options_mut();
-        (options.timeout, options.attempts) = (conf.timeout, conf.attempts);
-        // One after the other: what the first server knows the second may deny.
-        options.num_concurrent_reqs = 1;
-        options.server_ordering_strategy = ServerOrderingStrategy::UserProvidedOrder;
-        options.use_hosts_file = ResolveHosts::Never;
-        let resolver = builder.build().map_err(|error| words(&error))?;
-        Ok(Dns { resolver, conf })
+        let resolvers = conf.servers.iter().map(resolver).collect::<Result<_, _>>()?;
+        Ok(Dns { resolvers, conf })
+    }
+
+    /// Asks one server after the other, until one has the records or says that there are none
+    /// (Go `net/dnsclient_unix.go` tryOneName). Each gets the configured timeout.
+    async fn in_turn<'a, T, F: Future<Output = Result<T, NetError>>>(
+        &'a self,
+        ask: impl Fn(&'a TokioResolver) -> F,
+    ) -> Result<T, NetError> {
+        let mut last = Err(NetError::Timeout);
+        for _ in 0..self.conf.attempts {
+            for resolver in &self.resolvers {
+                last = ask(resolver).await;
+                if matches!(last, Ok(_) | Err(NetError::Dns(DnsError::NoRecordsFound(_)))) {
+                    return last;
+                }
+            }
+        }
+        last
     }
 
     /// Asks for a name, and behind it for those that the configuration makes of it. The error is
     /// that of the name as it was given.
-    async fn search<T, F: Future<Output = Result<T, NetError>>>(
-        &self,
+    async fn search<'a, T, F: Future<Output = Result<T, NetError>>>(
+        &'a self,
         name: &str,
-        ask: impl Fn(Name) -> F,
+        ask: impl Fn(&'a TokioResolver, Name) -> F,
     ) -> Result<T, String> {
         let mut told = None;
         for whole in if is_domain_name(name) { self.conf.names(name) } else { Vec::new() } {
             let labels = whole.split_terminator('.').map(str::as_bytes);
             let found = match Name::from_labels(labels) {
-                Ok(name) => ask(name).await.map_err(|error| words(&error)),
+                Ok(name) => {
+                    let found = self.in_turn(|resolver| ask(resolver, name.clone())).await;
+                    found.map_err(|error| words(&error))
+                }
                 Err(error) => Err(error.to_string()),
             };
             match found {
@@ -152,7 +170,7 @@ impl Dns {
 
     /// The SRV records of a name, at least one, those to be preferred first.
     pub async fn targets(&self, name: &str) -> Result<Vec<Target>, String> {
-        let found = self.search(name, |name| self.resolver.srv_lookup(name)).await?;
+        let found = self.search(name, |resolver, name| resolver.srv_lookup(name)).await?;
         let mut records = Vec::new();
         for record in found.answers() {
             if let RData::SRV(srv) = &record.data {
@@ -170,13 +188,13 @@ impl Dns {
 
     /// The addresses of a name, in no order.
     pub async fn addresses_of(&self, name: &str) -> Result<Vec<IpAddr>, String> {
-        let found = self.search(name, |name| self.resolver.lookup_ip(name)).await?;
+        let found = self.search(name, |resolver, name| resolver.lookup_ip(name)).await?;
         Ok(found.iter().collect())
     }
 
     /// The names of an address. Those of loopback are not asked for.
     pub async fn names_of(&self, address: IpAddr) -> Result<Vec<String>, String> {
-        let found = self.resolver.reverse_lookup(address).await;
+        let found = self.in_turn(|resolver| resolver.reverse_lookup(address)).await;
         let found = found.map_err(|error| format!("lookup {address}: {}", words(&error)))?;
         let name = |data: &RData| if let RData::PTR(name) = data { Some(text(name)) } else { None };
         Ok(found.answers().iter().filter_map(|record| name(&record.data)).collect())
@@ -186,6 +204,36 @@ impl Dns {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use hickory_resolver::proto::op::{Message, MessageType};
+    use hickory_resolver::proto::rr::{Record, RecordType};
+    use std::time::Duration;
+    use tokio::net::UdpSocket;
+
+    #[tokio::test]
+    async fn the_second_server_is_asked_when_the_first_is_silent() {
+        let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let port = silent.local_addr().unwrap().port();
+        let second = UdpSocket::bind(("127.0.0.2", port)).await.unwrap();
+        let address = std::net::Ipv4Addr::new(10, 0, 0, 7);
+        tokio::spawn(async move {
+            let mut buffer = [0; 512];
+            while let Ok((length, from)) = second.recv_from(&mut buffer).await {
+                let mut message = Message::from_vec(&buffer[..length]).unwrap();
+                let query = message.queries[0].clone();
+                message.metadata.message_type = MessageType::Response;
+                if query.query_type() == RecordType::A {
+                    let data = RData::A(address.into());
+                    message.answers.push(Record::from_rdata(query.name().clone(), 60, data));
+                }
+                second.send_to(&message.to_vec().unwrap(), from).await.unwrap();
+            }
+        });
+        let servers = vec![[127, 0, 0, 1].into(), [127, 0, 0, 2].into()];
+        let timeout = Duration::from_secs(1);
+        let conf = ResolvConf { servers, timeout, attempts: 1, ..ResolvConf::default() };
+        let found = Dns::with(conf, Some(port)).unwrap().addresses_of("m1.cluster.test").await;
+        assert_eq!(found, Ok(vec![address.into()]));
+    }
 
     #[test]
     fn names_that_can_be_asked_for() {
