@@ -199,7 +199,11 @@ func (c *cluster) play(s scene, leads bool) {
 	c.lead(leader)
 	c.says("saved snapshot", 0)
 	c.reaches(n, "rusd_checkpoint_index")
-	before := c.said(harness.SaysExchanged)
+	repair := harness.SaysExchanged
+	if s.removes && !s.stopped {
+		repair = "the database file was deleted or replaced: wrote it again"
+	}
+	before := c.said(repair)
 	if s.stopped {
 		n.Kill()
 	}
@@ -213,11 +217,14 @@ func (c *cluster) play(s scene, leads bool) {
 		// It fails when it meets the damage.
 		n.HashAt(0)
 	}
-	c.says(harness.SaysExchanged, before)
+	c.says(repair, before)
 	step.Must(n.WaitReady(patience))
 	took := time.Since(began)
 	step.Get(harness.SameHash(c.nodes))
-	step.Get(os.Stat(filepath.Join(n.Dir, "member/aside/REASON")))
+	step.Get(os.Stat(c.database()))
+	if repair == harness.SaysExchanged {
+		step.Get(os.Stat(filepath.Join(n.Dir, "member/aside/REASON")))
+	}
 	fmt.Printf("%-40s %-8s whole after %.1f s\n", s.name, role, took.Seconds())
 	if took > c.limit {
 		c.drill.Violate("%s: it took longer than %v", s.name, c.limit)

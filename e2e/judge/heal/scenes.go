@@ -25,6 +25,8 @@ type scene struct {
 	stopped bool
 	// hides: only who reads the whole store is sure to meet it soon.
 	hides bool
+	// removes is true if the file loses its name only, so that a running member can write it again.
+	removes bool
 }
 
 func (c *cluster) scenes(errors time.Duration) (all []scene) {
@@ -32,7 +34,7 @@ func (c *cluster) scenes(errors time.Duration) (all []scene) {
 		{name: fmt.Sprintf("%d bits flipped", flips), damage: c.flip},
 		{name: "a page of zeros", damage: c.zero, hides: true},
 		{name: "a truncated file", damage: func() { step.Must(os.Truncate(c.database(), step.Get(os.Stat(c.database())).Size()/2)) }},
-		{name: "a missing file", damage: func() { step.Must(os.Remove(c.database())) }},
+		{name: "a missing file", damage: func() { step.Must(os.Remove(c.database())) }, removes: true},
 	}
 	for _, s := range kinds {
 		s.name += ", running"
