@@ -185,7 +185,21 @@ func (h *history) longestWriteGap() (longest time.Duration) {
 	return max(longest, h.loadEnded-previous)
 }
 
-// longestSilence returns the longest time for which a watcher lacked the event of an acknowledged put.
+// outageMin is the gap between acknowledged puts above which the cluster is taken to have had no quorum.
+const outageMin = 2 * time.Second
+
+// outageBetween returns how much of a period lay in such gaps.
+func (h *history) outageBetween(from, to instant) (outage time.Duration) {
+	for i := 1; i < len(h.writes); i++ {
+		if began, ended := h.writes[i-1].acknowledged, h.writes[i].acknowledged; ended-began > outageMin {
+			outage += max(0, min(ended, to)-max(began, from))
+		}
+	}
+	return outage
+}
+
+// longestSilence returns the longest time for which a watcher lacked the event of an acknowledged put. Outages, which
+// have their own count, are left out: clientv3 logs in before it resumes a watch, and that needs a quorum.
 func (h *history) longestSilence() (longest time.Duration) {
 	for _, w := range h.watches {
 		received := map[int64]instant{}
@@ -198,7 +212,7 @@ func (h *history) longestSilence() (longest time.Duration) {
 				at = h.loadEnded
 			}
 			if put.revision >= w.startRevision {
-				longest = max(longest, at-put.acknowledged)
+				longest = max(longest, at-put.acknowledged-h.outageBetween(put.acknowledged, at))
 			}
 		}
 	}

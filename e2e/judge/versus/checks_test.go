@@ -106,6 +106,15 @@ func TestEvaluateCountsExactlyThePlantedFault(t *testing.T) {
 	}
 }
 
+func TestSilenceLeavesOutOutages(t *testing.T) {
+	h := soundHistory()
+	h.writes = slices.Delete(h.writes, 6, 11)
+	h.watches[0].events[5].received += seconds(9)
+	if got := h.longestSilence(); got != 3*time.Second {
+		t.Errorf("got %v", got)
+	}
+}
+
 func TestRemainingLeasesAreShortOnesWithAKey(t *testing.T) {
 	h := soundHistory()
 	h.leases[1], h.leases[2], h.leases[3] = &leaseLog{hasKey: true}, &leaseLog{hasKey: true, isSession: true}, &leaseLog{}

@@ -182,8 +182,8 @@ func (l *load) receive(responses clientv3.WatchChan, seen *watchLog) {
 		})
 	}
 	log.Printf("a watch has ended: %v", err)
-	// A client that requires a leader expects this error. Any other end surprises it.
-	if l.watching.Err() == nil && !errors.Is(err, rpctypes.ErrNoLeader) {
+	// A client that requires a leader expects these errors, the second from its login. Any other end surprises it.
+	if l.watching.Err() == nil && !errors.Is(err, rpctypes.ErrNoLeader) && !errors.Is(err, rpctypes.ErrLeaderChanged) {
 		l.history.record(func(h *history) { h.cancelledWatches++ })
 	}
 }

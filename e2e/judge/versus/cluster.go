@@ -181,6 +181,17 @@ func (c *cluster) replace(m *member) error {
 	}); err != nil {
 		return fmt.Errorf("add %s: %w", m.Name, err)
 	}
+	// A new member takes its ID from the first peer that answers, as in etcd, so none may list the old ID still.
+	for _, other := range c.members {
+		if other != m {
+			c.attempt("wait for "+other.Name+" to apply the change", c.callTimeout(), func() error {
+				ctx, cancel := harness.Ctx(c.callTimeout())
+				defer cancel()
+				_, err := other.admin.Get(ctx, oldKey, clientv3.WithCountOnly())
+				return err
+			})
+		}
+	}
 	step.Must(os.RemoveAll(m.Dir))
 	m.Args = append(m.Args, "--initial-cluster-state=existing")
 	m.resumeAll()
