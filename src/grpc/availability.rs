@@ -3,8 +3,9 @@
 use crate::actors::handle::NodeHandle;
 use http::{HeaderMap, HeaderName};
 use rusd_base::error::Error;
-use rusd_cluster::lifecycle::{CallKind, Lifecycle};
+use rusd_cluster::lifecycle::{CallKind, Lifecycle, State};
 use rusd_pb::methods::Method;
+use std::time::Duration;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
@@ -16,6 +17,8 @@ const STATE_TRAILER: &str = "rusd-member-state";
 /// the client retry a write on another endpoint (etcd v3.5.17 `client/v3/retry.go`
 /// isSafeRetryMutableRPC). IMPORTANT: only for calls that have had no effect.
 const NOT_DELIVERED: &str = "there is no connection available";
+/// How long a call waits for a single member's repair: etcd's request timeout with default flags.
+const REPAIR_WAIT_MAX: Duration = Duration::from_secs(7);
 
 /// What a call needs at least. A range that is not serializable fails later, in its handler, with
 /// an error after which clients retry reads.
@@ -29,6 +32,19 @@ pub(super) fn kind_of(method: &Method) -> CallKind {
         | ("etcdserverpb.Cluster", "MemberList")
         | ("etcdserverpb.Maintenance", "Hash" | "HashKV" | "Defragment") => CallKind::Local,
         _ => CallKind::Replicated,
+    }
+}
+
+/// Holds a call while the cluster's only member repairs its store. The client has nowhere else to
+/// go, and clientv3 cancels a watch whose login is rejected.
+pub(super) async fn await_repair(node: &NodeHandle, kind: CallKind) {
+    let Some(core) = node.core() else { return };
+    let lifecycle = core.shared.lifecycle();
+    let is_held = move |now: Lifecycle| now.is(State::Repairing) && !now.rules().serves(kind);
+    if is_held(lifecycle.get()) && core.shared.members().iter().count() == 1 {
+        let repaired = lifecycle.wait_for(move |now| !is_held(now));
+        // Boxed, so that the future of every other call stays small.
+        let _ = Box::pin(tokio::time::timeout(REPAIR_WAIT_MAX, repaired)).await;
     }
 }
 

@@ -71,6 +71,7 @@ where
     };
     let method = head.method;
     let kind = availability::kind_of(method);
+    availability::await_repair(&edge.node, kind).await;
     if let Err(status) = check(edge, method, kind, request.headers()) {
         edge.options.observer.refused(method, status.code());
         let (activity, peer) = (edge.options.activity.clone(), request.extensions().get());

@@ -88,6 +88,22 @@ async fn lone_member_corrects_a_flipped_bit_at_a_start_and_while_it_runs() {
 }
 
 #[tokio::test]
+async fn calls_wait_for_the_repair_of_a_lone_member() {
+    let mut member = single_with(&["--snapshot-count=2"], "").await;
+    fill(&member).await;
+    member.stop().await;
+    damage(&member, |page, at| page[at] ^= 1);
+    member.start("");
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+    while let Err(status) = get(&member, "b").await {
+        // Only the port may be closed still.
+        assert!(!status.metadata().contains_key("rusd-member-state"), "{status}");
+        assert!(std::time::Instant::now() < deadline, "{status}");
+        tokio::time::sleep(std::time::Duration::from_millis(2)).await;
+    }
+}
+
+#[tokio::test]
 async fn lone_member_serves_all_but_the_values_of_a_page_with_wider_damage() {
     let mut member = single_with(&["--snapshot-count=2"], "").await;
     fill(&member).await;
