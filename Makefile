@@ -134,13 +134,15 @@ fmt: ## Format
 	cargo fmt --all
 	gofmt -w e2e
 
-lint: ## rustfmt, clippy, gofmt, go vet, ruff and mypy; shellcheck if it is installed
+lint: ## rustfmt, clippy, the public API, gofmt, go vet, ruff and mypy; shellcheck if it is installed
 	cargo fmt --all --check
 	cargo clippy --locked --workspace --all-targets -- -D warnings
+	scripts/public-api/test_check.py
+	scripts/public-api/check.py
 	@unformatted=$$(gofmt -l e2e); test -z "$$unformatted" || { echo "not formatted: $$unformatted"; exit 1; }
 	cd e2e && go vet ./...
 	scripts/lint-python.sh
-	if command -v shellcheck >/dev/null; then shellcheck -x scripts/*.sh .ci/run packages/test/boot.sh packages/debian/p*; fi
+	if command -v shellcheck >/dev/null; then shellcheck -x scripts/*.sh scripts/public-api/rustdoc .ci/run packages/test/boot.sh packages/debian/p*; fi
 
 fix: ## Apply clippy's suggestions and format
 	cargo clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged
