@@ -356,6 +356,27 @@ async fn posts_while_there_is_no_stream() {
 }
 
 #[tokio::test]
+async fn posts_share_connections() {
+    let (a, mut b) = (node(1, 7).await, node(2, 7).await);
+    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    a.transport.add_remote(MemberId(2), &tcp(relay.local_addr().unwrap()).to_string());
+    let (target, dials) = (b.url.host.clone(), Arc::new(AtomicUsize::new(0)));
+    let counter = dials.clone();
+    tokio::spawn(async move {
+        while let Ok((mut from, _)) = relay.accept().await {
+            counter.fetch_add(1, Ordering::SeqCst);
+            let mut to = tokio::net::TcpStream::connect(&target).await.unwrap();
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut from, &mut to).await });
+        }
+    });
+    for index in 1..=20 {
+        a.transport.send(vec![response(1, 2, index)]);
+        assert_eq!(expect(&mut b, 1).await[0].index, index);
+    }
+    assert!(dials.load(Ordering::SeqCst) <= PIPELINE_CONNECTIONS, "{dials:?} dials");
+}
+
+#[tokio::test]
 async fn answers_are_sent_though_the_sender_becomes_a_peer() {
     let mut a = node(1, 7).await;
     let b = node(2, 7).await;
