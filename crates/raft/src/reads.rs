@@ -87,7 +87,7 @@ impl<W> Reads<W> {
     pub fn answered(&mut self, context: u64) -> Vec<W> {
         let is_answered = |round: &Round<W>| round.context == context;
         if self.round.as_ref().is_some_and(is_answered) {
-            return self.end_rounds().unwrap_or_default();
+            return self.fail().unwrap_or_default();
         }
         let count = self.overdue.iter().position(is_answered).map_or(0, |at| at + 1);
         self.overdue.drain(..count).flat_map(|round| round.waiters).collect()
@@ -96,10 +96,6 @@ impl<W> Reads<W> {
     /// Ends all rounds, which acknowledgements of an older leadership might answer. Returns their
     /// readers, who are to be told so; `None` if there was no round.
     pub fn fail(&mut self) -> Option<Vec<W>> {
-        self.end_rounds()
-    }
-
-    fn end_rounds(&mut self) -> Option<Vec<W>> {
         let rounds = self.overdue.drain(..).chain(self.round.take());
         rounds.map(|round| round.waiters).reduce(|mut all, later| {
             all.extend(later);
