@@ -1,42 +1,37 @@
-//! `/etc/resolv.conf` as Go reads it (Go `net/dnsconfig_unix.go`): a line that makes no sense is
-//! passed over, and the others count.
+//! The resolver's settings. The `resolv-conf` crate parses `/etc/resolv.conf`; the limits and
+//! defaults are Go's (Go `net/dnsconfig_unix.go`).
 
+use resolv_conf::{Config, ScopedIp};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-/// Servers that are asked; further ones are passed over, as everywhere.
+/// Further name servers are ignored.
 const SERVERS_MAX: usize = 3;
-/// The longest name that can be asked for, with the dot at its end.
+const NDOTS_MAX: u32 = 15;
+/// Maximum length of a fully qualified name, with its final dot.
 const NAME_BYTES_MAX: usize = 254;
 
-/// Whom to ask, and for what.
+/// The name servers, and how to query them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResolvConf {
     /// At least one.
     pub servers: Vec<IpAddr>,
-    /// What is put behind a name that is not whole, each with a dot at its end.
+    /// The search domains, each with a final dot.
     pub search: Vec<String>,
-    /// A name with so many dots is asked for as it is before anything else.
+    /// A name with at least this many dots is tried as it is before the search domains.
     pub ndots: usize,
-    /// How long a server may take.
+    /// For one query to one server.
     pub timeout: Duration,
-    /// How often all servers are asked.
+    /// Rounds over all servers.
     pub attempts: usize,
-    /// Not by UDP.
+    /// Use TCP instead of UDP.
     pub tcp: bool,
 }
 
 impl Default for ResolvConf {
-    /// Without a file.
+    /// The settings without a file.
     fn default() -> ResolvConf {
-        ResolvConf {
-            servers: vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()],
-            search: Vec::new(),
-            ndots: 1,
-            timeout: Duration::from_secs(5),
-            attempts: 2,
-            tcp: false,
-        }
+        ResolvConf::parse("", "")
     }
 }
 
@@ -44,55 +39,34 @@ fn rooted(name: &str) -> String {
     if name.ends_with('.') { name.to_owned() } else { format!("{name}.") }
 }
 
-/// The number that a text begins with; 0 without one.
-fn number(text: &str) -> usize {
-    let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    text[..end].parse().unwrap_or(0)
-}
-
 impl ResolvConf {
-    /// Reads a file's text. The domain of the host's own name is searched if the file names none.
+    /// Parses the file, ignoring invalid lines and unknown options. If it has no search domain,
+    /// that of the host name `host` is used.
     pub fn parse(text: &str, host: &str) -> ResolvConf {
-        let mut conf = ResolvConf::default();
-        let mut servers = Vec::new();
-        for line in text.lines().filter(|line| !line.starts_with([';', '#'])) {
-            let mut words = line.split_ascii_whitespace();
-            match words.next() {
-                Some("nameserver") if servers.len() < SERVERS_MAX => {
-                    servers.extend(words.next().and_then(|word| word.parse::<IpAddr>().ok()));
-                }
-                Some("domain") => conf.search.splice(.., words.next().map(rooted)).for_each(drop),
-                Some("search") => {
-                    conf.search = words.map(rooted).filter(|name| name != ".").collect();
-                }
-                Some("options") => words.for_each(|option| conf.set(option)),
-                _ => {}
-            }
+        let (file, _ignored) = Config::parse_with_errors(text.as_bytes());
+        // The resolver library cannot dial an address with a zone, such as `fe80::1%eth0`.
+        let usable = file.nameservers.iter().filter(|ip| !matches!(ip, ScopedIp::V6(_, Some(_))));
+        let mut servers: Vec<IpAddr> = usable.take(SERVERS_MAX).map(IpAddr::from).collect();
+        if servers.is_empty() {
+            servers = vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
         }
-        if !servers.is_empty() {
-            conf.servers = servers;
-        }
-        if conf.search.is_empty() {
+        let domains = file.get_last_search_or_domain().filter(|domain| *domain != ".");
+        let mut search: Vec<String> = domains.map(|domain| rooted(domain)).collect();
+        if search.is_empty() {
             let domain = host.split_once('.').map(|(_, domain)| domain);
-            conf.search =
-                domain.filter(|domain| !domain.is_empty()).map(rooted).into_iter().collect();
+            search.extend(domain.filter(|domain| !domain.is_empty()).map(rooted));
         }
-        conf
-    }
-
-    fn set(&mut self, option: &str) {
-        match option.split_once(':') {
-            Some(("ndots", value)) => self.ndots = number(value).min(15),
-            Some(("timeout", value)) => {
-                self.timeout = Duration::from_secs(number(value).max(1) as u64);
-            }
-            Some(("attempts", value)) => self.attempts = number(value).max(1),
-            None if ["use-vc", "usevc", "tcp"].contains(&option) => self.tcp = true,
-            _ => {}
+        ResolvConf {
+            servers,
+            search,
+            ndots: file.ndots.min(NDOTS_MAX) as usize,
+            timeout: Duration::from_secs(file.timeout.max(1).into()),
+            attempts: file.attempts.max(1) as usize,
+            tcp: file.use_vc,
         }
     }
 
-    /// The whole names to ask for, one after the other, when somebody asks for this one.
+    /// The fully qualified names to query for `name`, in order.
     pub fn names(&self, name: &str) -> Vec<String> {
         if name.ends_with('.') {
             return vec![name.to_owned()];
@@ -115,13 +89,24 @@ mod tests {
     #[test]
     fn a_line_that_makes_no_sense_leaves_the_others() {
         let text = "# written by hand\nnameserver 10.0.0.2 # the first\nnameserver dns.example\n\
-                    nameserver\noptions ndots:x timeout:0 rotate\nnamesever 10.0.0.9\n\
+                    nameserver\noptions unknown ndots:x timeout:0 rotate\nnamesever 10.0.0.9\n\
                     nameserver fd00::2\nnameserver 10.0.0.4\nnameserver 10.0.0.5\n";
         let conf = ResolvConf::parse(text, "m1");
         let servers: Vec<String> = conf.servers.iter().map(ToString::to_string).collect();
         assert_eq!(servers, ["10.0.0.2", "fd00::2", "10.0.0.4"]);
-        assert_eq!((conf.ndots, conf.timeout), (0, Duration::from_secs(1)));
+        assert_eq!((conf.ndots, conf.timeout), (1, Duration::from_secs(1)));
         assert_eq!(ResolvConf::parse("nameserver x", "m1"), ResolvConf::default());
+    }
+
+    #[test]
+    fn options_have_the_defaults_and_limits_of_go() {
+        let options = |text: &str| {
+            let conf = ResolvConf::parse(text, "m1");
+            (conf.ndots, conf.timeout.as_secs(), conf.attempts, conf.tcp)
+        };
+        assert_eq!(options(""), (1, 5, 2, false));
+        assert_eq!(options("options ndots:99 attempts:0 use-vc"), (15, 5, 1, true));
+        assert_eq!(options("options ndots:3 timeout:9\r\noptions ndots:5"), (5, 9, 2, false));
     }
 
     #[test]
