@@ -2,7 +2,7 @@
 //! differs in the errors, and in how strict they are.
 
 use super::JSON;
-use super::json::{self, Malformed, Tape};
+use super::json::{self, Dialect, Malformed, Tape};
 use super::schema::Message;
 use crate::grpc::status::http_status;
 use axum::body::Body;
@@ -61,8 +61,8 @@ impl Edition {
 
     pub fn read(self, schema: &Message, tape: Tape<'_>, out: &mut Vec<u8>) -> Result<(), String> {
         match self {
-            Edition::First => json::read(schema, tape, out),
-            Edition::Second => json::read_strictly(schema, tape, out),
+            Edition::First => json::read(Dialect::Jsonpb, schema, tape, out),
+            Edition::Second => json::read(Dialect::Protojson, schema, tape, out),
         }
     }
 

@@ -6,15 +6,14 @@
 //! unknown in them is passed over. Since 3.6 it is protobuf-go's `protojson`, which writes the same
 //! and is stricter with what it reads.
 
+mod literal;
 mod read;
 mod scan;
-mod strict;
 mod transcode;
 mod write;
 
-pub use read::message as read;
+pub use read::{Dialect, message as read};
 pub use scan::{Scanned, Scanner, TEXT_BYTES_MAX, Tape};
-pub use strict::message as read_strictly;
 pub use transcode::Transcoder;
 pub use write::{Malformed, Push, message as write, plain_message as write_plain};
 

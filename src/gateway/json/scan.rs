@@ -46,6 +46,27 @@ impl<'a> Tape<'a> {
         &self.text[token.start as usize..token.end as usize]
     }
 
+    /// The text of a string without its quotes. Escapes are not resolved.
+    pub fn unquoted(&self, at: usize) -> &'a [u8] {
+        let raw = self.raw(at);
+        &raw[1..raw.len() - 1]
+    }
+
+    pub fn part(&self, at: usize) -> Part {
+        self.tokens[at].part
+    }
+
+    /// The indexes of an array's elements, or of an object's names and values in turn.
+    pub fn children(self, at: usize) -> impl Iterator<Item = usize> {
+        let within = move |child: usize| (child < self.tokens[at].after()).then_some(child);
+        std::iter::successors(within(at + 1), move |child| within(self.tokens[*child].after()))
+    }
+
+    /// The indexes of each name and value of an object.
+    pub fn members(self, at: usize) -> impl Iterator<Item = (usize, usize)> {
+        self.children(at).step_by(2).map(|name| (name, name + 1))
+    }
+
     /// The value up to a part, and from there on.
     pub fn around(&self, at: usize) -> (&'a [u8], &'a [u8]) {
         let whole = self.tokens[0].start as usize;

@@ -1,4 +1,5 @@
-use super::{Scanned, Scanner, read, read_strictly, write, write_plain};
+use super::Dialect::{Jsonpb, Protojson};
+use super::{Scanned, Scanner, read, write, write_plain};
 use crate::gateway::schema::{Message, route};
 use proptest::prelude::*;
 use prost::Message as _;
@@ -8,7 +9,7 @@ use rusd_pb::etcdserverpb as rpc;
 fn wire(schema: &Message, text: &str) -> Result<Vec<u8>, String> {
     let scanner = Scanner::whole(text.as_bytes())?;
     let mut wire = Vec::new();
-    read(schema, scanner.tape(text.as_bytes()), &mut wire)?;
+    read(Jsonpb, schema, scanner.tape(text.as_bytes()), &mut wire)?;
     Ok(wire)
 }
 
@@ -114,7 +115,7 @@ fn refusals_are_gos() {
 fn strictly(path: &str, text: &str) -> Result<String, String> {
     let scanner = Scanner::whole(text.as_bytes()).unwrap();
     let (mut wire, mut json) = (Vec::new(), String::new());
-    read_strictly(input(path), scanner.tape(text.as_bytes()), &mut wire)?;
+    read(Protojson, input(path), scanner.tape(text.as_bytes()), &mut wire)?;
     write_plain(input(path), &wire, &mut json).unwrap();
     Ok(json)
 }
@@ -162,6 +163,10 @@ fn refusals_since_3_6() {
             r#"{"lease":1e999999999}"#,
             "(line 1:10): invalid value for int64 field lease: 1e999999999",
         ),
+        (
+            r#"{"lease":1.5e-2147483648}"#,
+            "(line 1:10): invalid value for int64 field lease: 1.5e-2147483648",
+        ),
         (r#"{"lease":{}}"#, "(line 1:10): invalid value for int64 field lease: {"),
         ("{\"a\":\"ä\",\n \"prev_kv\":1}", "(line 2:12): invalid value for bool field prevKv: 1"),
         (r#"{"key":[97]}"#, "(line 1:8): invalid value for bytes field key: ["),
@@ -191,7 +196,8 @@ fn refusals_since_3_6() {
     }
     let text = b"{\"a\":\"\xff\"}";
     let scanner = Scanner::whole(text).unwrap();
-    let why = read_strictly(input("/v3/kv/put"), scanner.tape(text), &mut Vec::new()).unwrap_err();
+    let why =
+        read(Protojson, input("/v3/kv/put"), scanner.tape(text), &mut Vec::new()).unwrap_err();
     assert_eq!(why, "proto: syntax error (line 1:6): invalid UTF-8 in string");
 }
 
@@ -236,8 +242,8 @@ proptest! {
     fn any_bytes_are_refused_or_read(text: Vec<u8>, wire: Vec<u8>) {
         let schema = input("/v3/kv/txn");
         if let Ok(scanner) = Scanner::whole(&text) {
-            let _ = read(schema, scanner.tape(&text), &mut Vec::new());
-            let _ = read_strictly(schema, scanner.tape(&text), &mut Vec::new());
+            let _ = read(Jsonpb, schema, scanner.tape(&text), &mut Vec::new());
+            let _ = read(Protojson, schema, scanner.tape(&text), &mut Vec::new());
         }
         let _ = write(schema, &wire, &mut String::new());
     }
