@@ -1,6 +1,7 @@
 //! HTTP/1 as Go's server speaks it, to clients in C, Lua, PHP and shell that were only ever tried
 //! with that one: what it takes, what it refuses and in which words, and what becomes of a client
-//! that stops sending. A library's server has its own rules for each of these.
+//! that stops sending. hyper rejects some requests of real clients: see
+//! `docs/decisions/http1-server.md`.
 //!
 //! One request after the other: `head` reads what is asked, `body` brings what follows to the page,
 //! `answer` writes what the page says.
