@@ -50,8 +50,25 @@ pub mod replica {
 pub mod storage {
     pub use rusd_base::streamed_file as streamed;
     pub use rusd_bbolt as bbolt;
-    pub use rusd_storage::*;
-    pub use rusd_storage::{initial_state as beginning, quarantine as aside};
+    #[allow(deprecated)]
+    #[doc(hidden)]
+    pub use rusd_storage::deprecated::{file_times, fingerprint, pairing, startup};
+    pub use rusd_storage::{
+        check, datadir, image, import, initial_state, initial_state as beginning, markers,
+        ownership, quarantine, quarantine as aside, salvage, snap, space,
+    };
+
+    pub mod checkpoint {
+        pub use rusd_storage::checkpoint::*;
+        #[allow(deprecated)]
+        pub use rusd_storage::deprecated::{is_known, is_known_to};
+    }
+
+    pub mod engine {
+        #[allow(deprecated)]
+        pub use rusd_storage::deprecated::read_origin;
+        pub use rusd_storage::engine::*;
+    }
 
     pub mod wal {
         pub use rusd_storage::wal::sync_watermark as promise;

@@ -1,27 +1,20 @@
-//! From a data directory (or none) to a recovered member: lock, WAL, engine, and the committed
-//! entries that the engine or the member table still lack.
+//! From a data directory (or none) to a recovered member.
 //!
-//! In this order: lock the directory and etcd's database file. If there is no log, begin one, with
-//! the members that the flags, DNS or a discovery service name, or ask the cluster that is joined.
-//! Read the log, which checks every record, and decide whether and from what the member starts
-//! (`boot/preflight.rs`). Up to here no file has changed. Open the engine, or make it again from
-//! the database (`boot/engine.rs`). Feed the committed entries: members and tree take part in all
-//! after the newest snapshot, the store in those that its engine lacks. Only then open the log for
-//! writing. With `--force-new-cluster` it goes on with changes that leave this member alone. A
-//! member of several whose store is damaged or was outvoted starts without it
-//! (`boot/storeless.rs`).
+//! 1. Lock the directory. If there is no WAL, create one, with the members that the flags, DNS or a
+//!    discovery service name, or ask the cluster that is joined.
+//! 2. Inspect the files and make a plan (`boot/preflight.rs`). This changes no file.
+//! 3. Carry the plan out (`rusd_storage::recovery`) and replay the committed entries: members and
+//!    v2 tree take all after the newest snapshot, the store those that its engine lacks. Only then
+//!    open the WAL for writing.
 
 mod advice;
-mod engine;
 mod install;
 mod preflight;
 mod promotions;
-mod storeless;
 mod upgrade;
 
 pub use self::install::installer;
 
-use self::engine::{EngineSource, defragment_if_worth_it, open_checkpoint, open_machine};
 use self::preflight::Preflight;
 use self::promotions::Promotions;
 use crate::node::discovery;
@@ -31,26 +24,28 @@ use crate::node::settings;
 use crate::node::standalone;
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::ids::{ClusterId, MemberId};
+use rusd_base::memory_limit::Parts;
 use rusd_base::{pinned_path, release};
-use rusd_cluster::members::{Member, add_change};
+use rusd_cluster::members::Member;
 use rusd_cluster::state::Cluster;
 use rusd_cluster::v2::Time;
 use rusd_cluster::{identity, version};
 use rusd_config::settings::{ClusterState, Config, V2Deprecation};
-use rusd_obs::log;
+use rusd_obs::log::{self, known};
 use rusd_pb::etcdserverpb::InternalRaftRequest;
 use rusd_pb::membershippb::ClusterVersionSetRequest;
-use rusd_pb::raftpb::{Entry, HardState};
+use rusd_pb::raftpb::Entry;
 use rusd_raft::bootstrap::bootstrap;
 use rusd_raft::log::LogStart;
+use rusd_state::apply::{Machine, Options};
 use rusd_state::replica::{Agreed, EntryContent, Recovery};
-use rusd_storage::checkpoint::{self, Checkpoint};
+use rusd_storage::checkpoint::{self, Checkpoint, Way};
 use rusd_storage::datadir::DataDir;
 use rusd_storage::engine::Engine;
 use rusd_storage::import;
-use rusd_storage::initial_state::Beginning;
 use rusd_storage::markers::LostEntryMarker;
-use rusd_storage::snap::{self, Snap};
+use rusd_storage::recovery::execute::{self, Result};
+use rusd_storage::recovery::{Facts, Outcome, Plan, find_damage};
 use rusd_storage::wal::{self, Inspected, Metadata, Wal, WalError, WalReader};
 use std::path::Path;
 use std::sync::Arc;
@@ -92,21 +87,24 @@ pub struct Booted {
 /// Recovers, starts a new cluster, or joins one.
 pub fn boot(config: &Config, ask: &dyn Ask) -> Result<Booted, String> {
     refuse_proxy(config)?;
-    let booted = match storeless::outvoted(config) {
-        Some(reason) => recover(config, ask, Some(reason)),
-        None => recover(config, ask, None).or_else(|refusal| match storeless::damage(config) {
-            Some(damage) => recover(config, ask, Some(damage)).map_err(|_| {
-                format!("{refusal}. Restore a backup, or save what is intact with rusd salvage")
-            }),
-            None => Err(refusal),
-        }),
-    };
+    // Damage in a file that rusd wrote last shows only when the store is opened.
+    let booted = recover(config, ask, None).or_else(|refusal| {
+        let member = config.data_dir.join("member");
+        let has_wal = Wal::exists(config.wal_dir.as_ref().unwrap_or(&member.join("wal")));
+        let may_retry = has_wal && !config.force_new_cluster;
+        let Some(damage) = may_retry.then(|| find_damage(&member.join("snap"))).flatten() else {
+            return Err(refusal.to_string());
+        };
+        recover(config, ask, Some(&damage)).map_err(|_| {
+            format!("{refusal}. Restore a backup, or save what is intact with rusd salvage")
+        })
+    });
     booted.map_err(|error| pinned_path::resolve(&error).into_owned())
 }
 
-/// With a reason for which the store is `given_up`, the machine is an empty one that says so.
-fn recover(config: &Config, ask: &dyn Ask, given_up: Option<String>) -> Result<Booted, String> {
-    let mut dir = DataDir::open(&config.data_dir).map_err(|error| error.to_string())?;
+/// One attempt. `damage` describes the database file, if it is known to be damaged.
+fn recover(config: &Config, ask: &dyn Ask, damage: Option<&str>) -> Result<Booted> {
+    let mut dir = DataDir::open(&config.data_dir)?;
     if dir.database().is_some_and(import::is_blank) {
         dir.forget_database();
     }
@@ -116,7 +114,7 @@ fn recover(config: &Config, ask: &dyn Ask, given_up: Option<String>) -> Result<B
     log::write_note(&settings::line(config, existed), &config.log);
     if !existed {
         if dir.database().is_some() {
-            return Err(without_log(&dir, &wal_dir));
+            return Err(without_log(&dir, &wal_dir).into());
         }
         let settled = discovery::settle(config)?;
         remotes = start_new(&settled, &wal_dir, ask)?;
@@ -128,38 +126,38 @@ fn recover(config: &Config, ask: &dyn Ask, given_up: Option<String>) -> Result<B
     }
     let wal_dir =
         pinned_path::pin(&wal_dir).map_err(|error| format!("{}: {error}", wal_dir.display()))?;
-    let check = |dir: &DataDir| {
-        let found = read_log(config, &wal_dir)?;
-        let checked = preflight::check(config, dir, (&wal_dir, &found), given_up.is_some(), ask)?;
-        Ok::<_, String>((found, checked))
-    };
-    let (mut found, mut checked) = check(&dir)?;
+    let check = |dir: &_| preflight::check(config, dir, read_log(config, &wal_dir)?, damage, ask);
+    let mut checked = check(&dir)?;
+    if checked.plan.outcome == Outcome::RestartWal {
+        let Preflight { wal, facts, plan, state, .. } = checked;
+        execute::restart_wal(open_log(config, wal)?, &facts, &plan, &state)?;
+        checked = check(&dir)?;
+    }
+    let Preflight { wal: found, facts, plan, state, recovery } = checked;
     let metadata = found.metadata;
     let (member, cluster_id) = (MemberId(metadata.node_id), ClusterId(metadata.cluster_id));
-    if let Some(reason) = &checked.plan.ignored_note {
-        tracing::warn!(reason, "ignoring the WAL's sync note; the newest writes may be missing");
-    }
-    let is_only_voter = checked.state.cluster.members().conf_state().voters == [member.0];
-    if checked.plan.is_database_ahead && is_only_voter {
-        restart_log_at_database(&dir, open_log(config, found)?, &checked)?;
-        (found, checked) = check(&dir)?;
-    }
-    found.lend_space(&dir.member()).map_err(|error| error.to_string())?;
-    let snapshot_index = checked.plan.beginning.index;
-    let is_database_ahead = checked.plan.is_database_ahead;
-    let (engine, mut state, mut recovery) = match &given_up {
-        Some(reason) => storeless::recover(config, &dir, metadata, checked, reason)?,
-        None => recover_store(config, &mut dir, &found, checked)?,
+    found.lend_space(&dir.member())?;
+    let (engine, (mut state, mut recovery)) = match &plan.outcome {
+        Outcome::WithoutStore(reason) => {
+            let commit = recovery.hard_state().commit;
+            let position = (commit, recovery.term_at(commit));
+            let (engine, machine) =
+                execute::open_stand_in(&dir, metadata, options(config), position, reason)?;
+            (engine, (Agreed { machine, ..state }, recovery))
+        }
+        _ => execute::open_store(&mut dir, (&facts, &plan), options(config), |machine| {
+            replay(config, found.reader(), &facts, &plan, machine)
+        })?,
     };
 
     dir.claim();
-    checkpoint::remove_temporary(&dir.snap()).map_err(|error| error.to_string())?;
+    checkpoint::remove_temporary(&dir.snap())?;
     let mut wal = open_log(config, found)?;
     if existed && config.force_new_cluster {
         wal = leave_alone(config, wal, &wal_dir, member, &mut recovery, &state.cluster)?;
         feed(&wal.reader(), &mut recovery, &mut state)?;
         // Nobody is left whom the member has promised anything.
-        LostEntryMarker::of(dir.member()).set(None).map_err(|error| error.to_string())?;
+        LostEntryMarker::of(dir.member()).set(None)?;
     }
     let has_restored_version = adopt_restored_version(&mut state);
     state.machine.flush_position();
@@ -167,25 +165,24 @@ fn recover(config: &Config, ask: &dyn Ask, given_up: Option<String>) -> Result<B
     let commit = hard_state.commit;
     if hard_state != recovery.log().hard_state {
         // What the database or the engine holds was committed; the log is to say so.
-        wal.save(Some(&hard_state), &[], true).map_err(|error| error.to_string())?;
+        wal.save(Some(&hard_state), &[], true)?;
     }
-    let checkpoint = match given_up {
-        Some(_) => Checkpoint::none(&dir.snap()),
-        None => {
-            storeless::clear_marker(&dir)?;
-            let mut checkpoint = open_checkpoint(&mut dir, &engine)?;
+    let checkpoint = match plan.outcome {
+        Outcome::WithoutStore(_) => Checkpoint::none(&dir.snap()),
+        _ => {
+            let mut checkpoint = execute::open_checkpoint(&mut dir, &engine)?;
             defragment_if_worth_it(config, &engine, &mut state.machine, &mut checkpoint);
             checkpoint
         }
     };
-    let applied_term = match is_database_ahead {
+    let applied_term = match plan.outcome.is_database_ahead() {
         true => recovery.term_at(commit),
         false => state.machine.position().1,
     };
     tracing::info!(
         "local-member-id" = %member,
         "cluster-id" = %cluster_id,
-        "snapshot-index" = snapshot_index,
+        "snapshot-index" = facts.snapshot.index,
         "commit-index" = commit,
         revision = state.machine.revision(),
         "recovered the member from its log"
@@ -199,7 +196,7 @@ fn recover(config: &Config, ask: &dyn Ask, given_up: Option<String>) -> Result<B
         applied: commit,
         applied_term,
         existed,
-        snapshot_index,
+        snapshot_index: facts.snapshot.index,
         newest_v2: recovery.newest_v2(),
         newest_limited_change: recovery.newest_limited_change(),
         version_fell_at: recovery.version_fell_at(),
@@ -211,51 +208,47 @@ fn recover(config: &Config, ask: &dyn Ask, given_up: Option<String>) -> Result<B
     })
 }
 
-/// Opens the store and brings it up to the commit index. If that fails, an engine that was made for
-/// it is removed again.
-fn recover_store(
+/// Brings the store, the members and the v2 tree up to the commit index.
+fn replay(
     config: &Config,
-    dir: &mut DataDir,
-    wal: &Inspected,
-    Preflight { log, plan, trust, .. }: Preflight,
-) -> Result<(Arc<Engine>, Agreed, Recovery), String> {
-    let Beginning { index, term, cluster } = plan.beginning;
-    if plan.received.is_some() {
-        dir.install_received(index).map_err(|error| error.to_string())?;
+    wal: &WalReader,
+    Facts { log, snapshot, .. }: &Facts,
+    plan: &Plan,
+    machine: Machine,
+) -> Result<(Agreed, Recovery)> {
+    let mut state = Agreed { machine, cluster: snapshot.cluster.clone() };
+    let mut recovery = Recovery::new(log.clone(), (snapshot.index, snapshot.term))?;
+    if plan.outcome.is_database_ahead() {
         tracing::warn!(
-            "snapshot-index" = index,
-            "put the database that came with the snapshot into its place"
+            "consistent-index" = plan.database.0,
+            "last-index" = log.last_index,
+            "the database is ahead of the WAL: catching up from the leader"
         );
+    } else {
+        // What the database or the engine has was committed.
+        recovery.reach(state.machine.position().0.max(plan.database.0))?;
     }
-    let prepared = dir.abandon_inaccessible_engine().and_then(|()| dir.remove_old_engines());
-    prepared.map_err(|error| error.to_string())?;
-    let new_engine = Some(dir.engine()).filter(|path| !path.exists());
-    let recover = || {
-        let source = EngineSource { log: &log, required_index: plan.required_index, trust };
-        let (engine, machine) = open_machine(config, dir, wal.metadata, source)?;
-        let mut state = Agreed { machine, cluster };
-        let mut recovery = Recovery::new(log, (index, term)).map_err(|gap| gap.to_string())?;
-        if plan.is_database_ahead {
-            tracing::warn!(
-                "consistent-index" = plan.database.0,
-                "last-index" = recovery.log().last_index,
-                "the database is ahead of the WAL: catching up from the leader"
-            );
-        } else {
-            // What the database or the engine has was committed.
-            let reached = state.machine.position().0.max(plan.database.0);
-            recovery.reach(reached).map_err(|gap| gap.to_string())?;
-        }
-        if config.force_new_cluster {
-            let kept = standalone::kept(recovery.hard_state().commit, &recovery.log().tail);
-            recovery.reach(kept).map_err(|gap| gap.to_string())?;
-        }
-        feed(wal.reader(), &mut recovery, &mut state)?;
-        // The engine may have had entries that the log did not know to be committed.
-        preflight::admit(config, &state)?;
-        Ok((engine, state, recovery))
-    };
-    recover().inspect_err(|_| drop(new_engine.map(std::fs::remove_dir_all)))
+    if config.force_new_cluster {
+        recovery.reach(standalone::kept(recovery.hard_state().commit, &log.tail))?;
+    }
+    feed(wal, &mut recovery, &mut state)?;
+    // The engine may have had entries that the log did not know to be committed.
+    preflight::admit(config, &state)?;
+    Ok((state, recovery))
+}
+
+fn options(config: &Config) -> Options {
+    // Leases live at least one and a half elections, in whole seconds (etcd v3.5.17 `server.go`
+    // NewServer minTTL).
+    let min_ttl = (3 * config.election_timeout_ms).div_ceil(2000);
+    Options {
+        min_ttl: i64::try_from(min_ttl).unwrap_or(i64::MAX),
+        quota_bytes: config.quota_backend_bytes,
+        persist_checkpoints: config.experimental_enable_lease_checkpoint_persist,
+        learners_max: config.max_learners,
+        memory: Parts::of(config.memory_limit),
+        ..Options::default()
+    }
 }
 
 /// Takes the cluster version from the database if no entry has set one, as after a restore. An etcd
@@ -275,31 +268,45 @@ fn adopt_restored_version(state: &mut Agreed) -> bool {
     state.cluster.apply_v3(&InternalRaftRequest { cluster_version_set, ..Default::default() })
 }
 
-/// Has the log of an only voter begin after its database, which is ahead of it, as if a leader had
-/// sent that database with a snapshot. Nobody else has the missing entries, and the store would
-/// skip new ones in their place.
-fn restart_log_at_database(dir: &DataDir, mut wal: Wal, checked: &Preflight) -> Result<(), String> {
-    let (before, mut cluster) = (checked.log.hard_state, checked.state.cluster.clone());
-    for learner in checked.state.machine.members().unwrap_or_default().values() {
-        // Rejected for all but those that the missing entries have added.
-        let _ = cluster.change_within(&add_change(learner), usize::MAX);
+/// With `--experimental-bootstrap-defrag-threshold-megabytes` (etcd v3.5.17 `server.go`
+/// maybeDefragBackend).
+fn defragment_if_worth_it(
+    config: &Config,
+    engine: &Engine,
+    machine: &mut Machine,
+    checkpoint: &mut Checkpoint,
+) {
+    let threshold = config.experimental_bootstrap_defrag_threshold_megabytes;
+    if threshold == 0 {
+        return;
     }
-    let (index, term) = match checked.plan.database {
-        (index, 0) => (index, before.term),
-        position => position,
-    };
-    tracing::warn!(
-        "consistent-index" = index,
-        "last-index" = checked.log.last_index,
-        "the database is ahead of the WAL: the log restarts after it"
-    );
-    let (conf_state, tree) = (cluster.members().conf_state(), cluster.tree().image().json().into());
-    let snapshot = Snap { index, term, conf_state, tree };
-    snap::save(&dir.snap(), &snapshot).map_err(|error| error.to_string())?;
-    let hard_state = HardState { term: term.max(before.term), commit: index, ..before };
-    wal.install_snapshot(index, term, &snapshot.conf_state)
-        .and_then(|()| wal.save(Some(&hard_state), &[], true))
-        .map_err(|error| error.to_string())
+    let threshold = threshold.saturating_mul(1024 * 1024);
+    let reader = machine.reader();
+    let (size, in_use) = (reader.size_bytes(), reader.size_in_use_bytes());
+    if size.saturating_sub(in_use) < threshold {
+        tracing::info!(
+            "current-db-size-bytes" = size,
+            "current-db-size-in-use-bytes" = in_use,
+            "experimental-bootstrap-defrag-threshold-bytes" = threshold,
+            "{}",
+            known::DEFRAGMENTATION_SKIPPED
+        );
+        return;
+    }
+    tracing::info!("current-db-size-bytes" = size, "defragmenting");
+    let written = checkpoint
+        .prepare(engine, Way::Replace, 0, &mut || true)
+        .and_then(|prepared| checkpoint.publish(prepared, engine));
+    if let Err(error) = written {
+        tracing::warn!(%error, "failed to defragment");
+        return;
+    }
+    machine.shrink();
+    if let Err(error) = engine.sync() {
+        tracing::warn!(%error, "failed to write the new size");
+    }
+    let size = machine.reader().size_bytes();
+    tracing::info!("current-db-size-bytes" = size, "finished defragmenting directory");
 }
 
 /// Entries before the snapshot that others may get. What a member of 3.5 has written to the v2
@@ -344,8 +351,8 @@ fn without_log(dir: &DataDir, wal_dir: &Path) -> String {
 }
 
 /// Reads and locks the log, without changing it.
-fn read_log(config: &Config, dir: &Path) -> Result<Inspected, String> {
-    let mut found = wal::read(dir, &mut |_, _| {}).map_err(|error| error.to_string())?;
+fn read_log(config: &Config, dir: &Path) -> Result<Inspected> {
+    let mut found = wal::read(dir, &mut |_, _| {})?;
     // Nobody is left whom the member has promised anything.
     if let Some(broken) = found.broken.take_if(|_| config.force_new_cluster) {
         tracing::warn!(error = %broken, "the new cluster begins with what is left of the log");
@@ -354,9 +361,9 @@ fn read_log(config: &Config, dir: &Path) -> Result<Inspected, String> {
 }
 
 /// Opens the log for appending, and starts its sync note anew.
-fn open_log(config: &Config, found: Inspected) -> Result<Wal, String> {
+fn open_log(config: &Config, found: Inspected) -> Result<Wal> {
     let repaired_at = found.torn.then_some(found.end.1);
-    let mut wal = Wal::resume(found).map_err(|error| error.to_string())?;
+    let mut wal = Wal::resume(found)?;
     wal.begin_promising();
     if let Some(offset) = repaired_at {
         tracing::warn!(offset, "repaired the torn tail of the WAL");
@@ -369,7 +376,7 @@ fn open_log(config: &Config, found: Inspected) -> Result<Wal, String> {
 }
 
 /// Has members, tree and store take part in the committed entries that they lack.
-fn feed(log: &WalReader, recovery: &mut Recovery, state: &mut Agreed) -> Result<(), String> {
+fn feed(log: &WalReader, recovery: &mut Recovery, state: &mut Agreed) -> Result<()> {
     let ahead = recovery.ahead();
     if !ahead.is_empty() {
         let promotions = Promotions::find(&state.machine, state.cluster.members());
@@ -385,9 +392,9 @@ fn feed(log: &WalReader, recovery: &mut Recovery, state: &mut Agreed) -> Result<
             Ok(())
         };
         let (from, commit) = ahead.into_inner();
-        log.for_each(from, commit, &mut visit).map_err(|error| error.to_string())?;
+        log.for_each(from, commit, &mut visit)?;
     }
-    let mended = recovery.mend(state).map_err(|error| error.to_string())?;
+    let mended = recovery.mend(state)?;
     if mended > 0 {
         tracing::info!(rows = mended, "wrote membership rows that the engine lacked");
     }
@@ -403,7 +410,7 @@ fn leave_alone(
     own: MemberId,
     recovery: &mut Recovery,
     cluster: &Cluster,
-) -> Result<Wal, String> {
+) -> Result<Wal> {
     let mut peer_urls: Vec<String> =
         config.initial_advertise_peer_urls.iter().map(ToString::to_string).collect();
     peer_urls.sort();
@@ -417,10 +424,10 @@ fn leave_alone(
         "removed-members" = members.iter().filter(|member| member.id != own.0).count(),
         "forcing restart member: it is the only one of its cluster from now on"
     );
-    wal.save(Some(&state), &entries, true).map_err(|error| error.to_string())?;
+    wal.save(Some(&state), &entries, true)?;
     drop(wal);
     let found = read_log(config, wal_dir)?;
-    recovery.rewritten(found.summary().map_err(|error| error.to_string())?);
+    recovery.rewritten(found.summary()?);
     open_log(config, found)
 }
 
@@ -441,12 +448,12 @@ pub(super) fn check_v2_keys(stage: V2Deprecation, cluster: &Cluster) -> Result<(
 }
 
 /// Begins a log; the members of the cluster that it joins, if it does.
-fn start_new(config: &Config, wal_dir: &Path, ask: &dyn Ask) -> Result<Vec<Member>, String> {
+fn start_new(config: &Config, wal_dir: &Path, ask: &dyn Ask) -> Result<Vec<Member>> {
     config.check_bootstrap(|a, b| resolve::equal(a, b, RESOLVE_TIMEOUT))?;
     if config.initial_cluster_state == ClusterState::Existing {
         let found = join::existing(config, ask)?;
         let metadata = Metadata { node_id: found.own.0, cluster_id: found.cluster.0 };
-        Wal::create(wal_dir, metadata).map_err(|error| error.to_string())?;
+        Wal::create(wal_dir, metadata)?;
         tracing::info!(
             "local-member-id" = %found.own,
             "cluster-id" = %found.cluster,
@@ -467,13 +474,14 @@ fn start_new(config: &Config, wal_dir: &Path, ask: &dyn Ask) -> Result<Vec<Membe
         .collect();
     let ids: Vec<MemberId> = members.iter().map(|member| MemberId(member.id)).collect();
     let Some(own) = members.iter().find(|member| member.name == config.name) else {
-        return Err(format!("couldn't find local name {:?} in the initial cluster", config.name));
+        let name = &config.name;
+        return Err(format!("couldn't find local name {name:?} in the initial cluster").into());
     };
     join::not_bootstrapped(config, MemberId(own.id), ask)?;
     let metadata = Metadata { node_id: own.id, cluster_id: identity::cluster_id(&ids).0 };
     let (hard_state, entries) = bootstrap(&members);
-    let mut wal = Wal::create(wal_dir, metadata).map_err(|error| error.to_string())?;
-    wal.save(Some(&hard_state), &entries, true).map_err(|error| error.to_string())?;
+    let mut wal = Wal::create(wal_dir, metadata)?;
+    wal.save(Some(&hard_state), &entries, true)?;
     tracing::info!(
         "local-member-id" = %MemberId(own.id),
         "cluster-id" = %ClusterId(metadata.cluster_id),

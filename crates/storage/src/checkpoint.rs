@@ -14,11 +14,11 @@ mod replacement;
 mod retired;
 pub(crate) mod superseded;
 
-use super::engine::{self, Engine, LastLevel, LeaseChanges, View};
-use super::file_times::is_unlinked;
+use super::engine::{Engine, LastLevel, LeaseChanges, View};
+use super::file_identity::{Fingerprint, FingerprintError, is_unlinked};
 use super::image::ImageError;
 use super::import::{self, ImportError};
-use super::{fingerprint, space};
+use super::space;
 use bytes::Bytes;
 use incremental::{Growing, Grown, NotGrown};
 use open_events::Visits;
@@ -58,7 +58,7 @@ pub enum CheckpointError {
     File(#[from] ImportError),
     /// The same, when its state is asked for.
     #[error("checkpoint: {0}")]
-    Fingerprint(#[from] fingerprint::Error),
+    Fingerprint(#[from] FingerprintError),
     /// The file must be replaced.
     #[error("checkpoint: the file cannot grow: {0}")]
     CannotGrow(String),
@@ -203,7 +203,7 @@ impl Checkpoint {
         match self.current.as_mut().filter(|_| way == Way::Grow) {
             Some(current) if current.can_grow() => {
                 // IMPORTANT: before the first page, which changes the file's size and time.
-                engine.writing_origin(fingerprint::state(&current.file)?)?;
+                engine.writing_origin(Fingerprint::of(&current.file)?.state())?;
                 current.grow((&view, leases), expected, pace)
             }
             _ => self.prepare_other(view, expected, pace),
@@ -234,7 +234,7 @@ impl Checkpoint {
             Tree::Grown(grown) => self.flip(*grown, index, engine)?,
         }
         if let Some(current) = &self.current {
-            engine.wrote_origin(fingerprint::whole(&current.file)?);
+            engine.wrote_origin(Fingerprint::of(&current.file)?.whole());
             let last_level = LastLevel::of(&self.path(), current.file.clone(), &current.pins);
             engine.rest_on(last_level.map_err(ImportError::File)?)?;
             self.superseded.retain(|file| superseded::invalidate(file).is_err());
@@ -267,10 +267,10 @@ impl Checkpoint {
         let path = self.path();
         let io = |source| CheckpointError::Io { path: path.clone(), source };
         let before = match &self.current {
-            Some(current) => fingerprint::state(&current.file)?,
+            Some(current) => Fingerprint::of(&current.file)?.state(),
             None => Bytes::new(),
         };
-        let after = fingerprint::state(&file)?;
+        let after = Fingerprint::of(&file)?.state();
         engine.writing_origin([before, after].concat().into())?;
         failpoint::io(failpoint::CHECKPOINT_RENAME).map_err(io)?;
         let old = self.current.as_ref().map(|current| current.file.clone());
@@ -308,8 +308,8 @@ impl Current {
     /// Has the engine remember the state before and after the meta page is written. Until that is
     /// done nobody knows which of them the file is in.
     fn remember(&mut self, id: u64, page: &[u8], engine: &Engine) -> Result<()> {
-        let before = fingerprint::state(&self.file)?;
-        let after = fingerprint::state_with(&self.file, id, page)?;
+        let file = Fingerprint::of(&self.file)?;
+        let (before, after) = (file.state(), file.with_meta_page(id, page).state());
         engine.writing_origin([before, after].concat().into())?;
         self.in_doubt = true;
         Ok(())
@@ -342,25 +342,6 @@ impl Current {
             Err(NotGrown::Error(error)) => Err(error),
         }
     }
-}
-
-/// Whether the database file is in a state that the engine's rows go with: not touched since rusd
-/// wrote or imported it. A rewrite that a stop interrupted is no touch.
-pub fn is_known(file: &File, engine: &Engine) -> Result<bool> {
-    matches_origin(file, (engine.origin(), engine.origin_writing()))
-}
-
-/// [`is_known`] for the engine in `engine_dir`, without opening it. False if either is unreadable.
-pub fn is_known_to(engine_dir: &Path, file: &File) -> bool {
-    matches_origin(file, engine::read_origin(engine_dir)).unwrap_or(false)
-}
-
-fn matches_origin(file: &File, (whole, writing): (Option<Bytes>, Option<Bytes>)) -> Result<bool> {
-    if whole == Some(fingerprint::whole(file)?) {
-        return Ok(true);
-    }
-    let Some(states) = writing else { return Ok(false) };
-    Ok(fingerprint::contains(&states, &fingerprint::state(file)?))
 }
 
 /// What is left of a replacement that was not finished, or of a leader's database.

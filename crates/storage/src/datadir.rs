@@ -1,12 +1,13 @@
 //! The data directory: where things are, and who may use it.
 
 use super::checkpoint::superseded;
+use super::file_identity::is_same_file;
 use super::ownership;
 use rusd_base::pinned_path;
 use rustix::fs::FlockOperation;
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::ErrorKind;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -260,10 +261,9 @@ fn lock_database(path: &Path) -> Result<Option<File>, DataDirError> {
         std::thread::sleep(TOOL_RENAME_PAUSE);
     }
     // Whoever had it may have put another file into its place.
-    let same = std::fs::metadata(path).is_ok_and(|named| {
-        file.metadata().is_ok_and(|open| (named.dev(), named.ino()) == (open.dev(), open.ino()))
-    });
-    if same { Ok(Some(file)) } else { lock_database(path) }
+    let same =
+        std::fs::metadata(path).and_then(|named| Ok(is_same_file(&named, &file.metadata()?)));
+    if same.unwrap_or(false) { Ok(Some(file)) } else { lock_database(path) }
 }
 
 /// Takes the lock on a file, and says so when it has to wait.

@@ -2,7 +2,7 @@
 //! rows of all other buckets are copied.
 
 use super::engine::{Engine, LastLevel};
-use super::fingerprint;
+use super::file_identity::{Fingerprint, FingerprintError};
 use bytes::Bytes;
 use rusd_base::clock::{Clock, SystemClock};
 use rusd_bbolt::{self as bbolt, Db, Direction, Item, Pins};
@@ -30,7 +30,7 @@ pub enum ImportError {
     File(#[from] bbolt::Error),
     /// Its state cannot be told.
     #[error(transparent)]
-    Fingerprint(#[from] fingerprint::Error),
+    Fingerprint(#[from] FingerprintError),
     #[error(transparent)]
     Engine(#[from] BackendError),
     /// The system refused.
@@ -57,7 +57,7 @@ pub enum Trust {
 /// memtables.
 pub fn import(path: &Path, file: &File, trust: Trust, engine: &Engine) -> Result<(), ImportError> {
     let begun = SystemClock.now();
-    let origin = fingerprint::whole(file)?;
+    let origin = Fingerprint::of(file)?.whole();
     let db = Db::open(file)?;
     let bytes = db.meta().bytes();
     if trust == Trust::Unknown {
@@ -281,13 +281,13 @@ mod tests {
         filled.rest_on(last_level).unwrap();
         let rows = [Bucket::Key, Bucket::Lease, Bucket::Meta].map(|bucket| count(&filled, bucket));
         assert_eq!(rows, [9_000, 1, 2]);
-        let origin = fingerprint::whole(&db).unwrap();
+        let origin = Fingerprint::of(&db).unwrap().whole();
         assert_eq!(filled.origin(), Some(origin.clone()));
         let same = File::open(tmp.path().join("db")).unwrap();
-        assert_eq!(fingerprint::whole(&same).unwrap(), origin);
+        assert_eq!(Fingerprint::of(&same).unwrap().whole(), origin);
         // As after one transaction more.
         db.write_all_at(&7u64.to_le_bytes(), 4096 + 16 + 48).unwrap();
-        assert_ne!(fingerprint::whole(&db).unwrap(), origin);
+        assert_ne!(Fingerprint::of(&db).unwrap().whole(), origin);
     }
 
     #[test]

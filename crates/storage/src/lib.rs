@@ -5,7 +5,7 @@
 //! * The log. A write is answered when it is synced there, on a quorum and on this member.
 //! * etcd's database file is never written ahead of what the log durably commits, nor left behind
 //!   the newest snapshot that the log records. An error while it is written costs nothing but its
-//!   being late. `startup.rs` decides about files that a copy or a restore has put together.
+//!   being late. `recovery` decides about files that a copy or a restore has put together.
 //! * The engine is a cache of the two. Damage, a missing table or another member's identity has it
 //!   removed and made again, loudly. That is possible since a segment of the log is let go of only
 //!   when the file and a `.snap` that cover it are durable.
@@ -17,9 +17,10 @@
 pub mod check;
 pub mod checkpoint;
 pub mod datadir;
+#[doc(hidden)]
+pub mod deprecated;
 pub mod engine;
-pub mod file_times;
-pub mod fingerprint;
+mod file_identity;
 #[cfg(test)]
 mod fuzz;
 pub mod image;
@@ -27,10 +28,9 @@ pub mod import;
 pub mod initial_state;
 pub mod markers;
 pub mod ownership;
-pub mod pairing;
 pub mod quarantine;
+pub mod recovery;
 pub mod salvage;
 pub mod snap;
 pub mod space;
-pub mod startup;
 pub mod wal;

@@ -1,9 +1,8 @@
 //! Small files in `member` that record what no checksum would tell a start.
 
 use super::datadir::newest_engine;
-use super::file_times::FileTimes;
+use super::file_identity::{FileTimes, Fingerprint};
 use super::quarantine::unless_missing;
-use super::{checkpoint, fingerprint};
 use rusd_base::ids::MemberId;
 use rusd_raft::node::Acknowledged;
 use std::fs::{self, File};
@@ -44,10 +43,8 @@ impl Outvoted {
         self.member.join("rusd.outvoted")
     }
 
-    fn database(&self) -> Option<(File, [String; 2])> {
-        let file = File::open(self.member.join("snap/db")).ok()?;
-        let digests = fingerprint::meta_pages(&file).ok()?;
-        Some((file, digests))
+    fn database(&self) -> Option<Fingerprint> {
+        Fingerprint::of(&File::open(self.member.join("snap/db")).ok()?).ok()
     }
 
     /// The reason, if there is a marker that describes the database which is there.
@@ -60,28 +57,26 @@ impl Outvoted {
         let (reason, noted) = text.rsplit_once(DATABASE_LINE).unwrap_or((&text, ""));
         let holds = match self.database() {
             None => true,
-            Some((file, _)) if noted.is_empty() => !self.predates(&file),
+            Some(file) if noted.is_empty() => !self.predates(&file),
             // A checkpoint that was under way may have changed one of the two.
-            Some((_, digests)) => digests.iter().any(|digest| noted.contains(digest)),
+            Some(file) => file.page_digests().iter().any(|digest| noted.contains(digest)),
         };
         holds.then(|| reason.to_owned())
     }
 
     /// For a marker without digests, as older versions wrote it: whether another program has
     /// written the database since.
-    fn predates(&self, database: &File) -> bool {
-        let (Ok(marker), Ok(file)) = (fs::metadata(self.path()), database.metadata()) else {
-            return false;
-        };
-        let (marker, file) = (FileTimes::of(&marker), FileTimes::of(&file));
-        let is_own_write = file.was_last_written()
-            && checkpoint::is_known_to(&newest_engine(&self.member), database);
+    fn predates(&self, database: &Fingerprint) -> bool {
+        let Some(marker) = FileTimes::at(&self.path()) else { return false };
+        let (file, engine) = (FileTimes::of(&database.metadata), newest_engine(&self.member));
+        let is_own_write = file.was_last_written() && database.is_known_to(&engine);
         marker.was_last_written() && file.changed > marker.changed && !is_own_write
     }
 
     /// Leaves it, durably.
     pub fn write(&self, reason: &str) -> io::Result<()> {
-        let line = self.database().map(|(_, [a, b])| format!("{DATABASE_LINE}{a} {b}\n"));
+        let line = self.database().map(|file| file.page_digests().join(" "));
+        let line = line.map(|digests| format!("{DATABASE_LINE}{digests}\n"));
         write_durably(&self.path(), &format!("{reason}{}", line.unwrap_or_default()))
     }
 

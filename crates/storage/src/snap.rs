@@ -260,12 +260,15 @@ fn names(dir: &Path, suffix: &str) -> Result<Vec<String>, SnapError> {
     Ok(names)
 }
 
+/// The `.snap` files of a directory, the newest last.
+pub(crate) fn paths(dir: &Path) -> Result<Vec<PathBuf>, SnapError> {
+    Ok(names(dir, SUFFIX)?.iter().map(|name| dir.join(name)).collect())
+}
+
 /// The newest readable snapshot of a directory whose index and term are among `recorded`. Damaged
 /// files are passed over with a warning, as etcd does.
 pub fn newest(dir: &Path, recorded: &[(u64, u64)]) -> Result<Option<Snap>, SnapError> {
-    let names = names(dir, SUFFIX)?;
-    for name in names.into_iter().rev() {
-        let path = dir.join(name);
+    for path in paths(dir)?.into_iter().rev() {
         let bytes = match std::fs::read(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {

@@ -1,6 +1,6 @@
 //! Another database in the place of a running member's, and engine and machine on it.
 
-use super::engine::{open_at, options};
+use super::options;
 use crate::actors::checkpointer::{Fresh, Install, Replacement};
 use crate::actors::published::Published;
 use rusd_base::failpoint;
@@ -12,12 +12,11 @@ use rusd_storage::datadir::DataDir;
 use rusd_storage::import::{self, Trust};
 use rusd_storage::markers::Outvoted;
 use rusd_storage::quarantine;
+use rusd_storage::recovery::execute::{Result, open_engine};
 use rusd_storage::wal::{Metadata, WalError, WalReader};
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
-
-type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 struct Installer {
     dir: DataDir,
@@ -92,7 +91,7 @@ impl Installer {
 
     fn open(&self, path: &Path, database: File, replacement: &Replacement) -> Result<Fresh> {
         let (node_id, cluster_id) = (self.shared.member_id.0, self.shared.cluster_id.0);
-        let engine = Arc::new(open_at(path, Metadata { node_id, cluster_id })?.engine);
+        let engine = Arc::new(open_engine(path, Metadata { node_id, cluster_id })?.engine);
         engine.set_memtables_max(self.options.memory.memtables);
         // It was looked through when it came.
         import::import(&self.dir.snap_db(), &database, Trust::Known, &engine)?;

@@ -1,32 +1,28 @@
-//! Everything for which a start can be refused, checked before it changes any file.
+//! Inspects the data directory and makes the plan. Every refusal comes before any file changes.
 //!
-//! Beside `storage/startup.rs` there are the checks that depend on flags. They need the members and
-//! the cluster version as of the commit index, so those are replayed here, in memory.
+//! The plan and the checks that depend on flags need the members and the cluster version as of the
+//! commit index, so those are replayed here, in memory.
 
-use super::engine::options;
-use super::{advice, check_v2_keys, upgrade};
+use super::{advice, check_v2_keys, options, upgrade};
 use crate::node::join::Ask;
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::ids::MemberId;
-use rusd_base::release;
-use rusd_cluster::members::{Members, Rejected};
+use rusd_base::{pinned_path, release};
+use rusd_cluster::members::Rejected;
 use rusd_cluster::v2::Time;
 use rusd_cluster::version;
 use rusd_config::settings::{Config, V2Deprecation};
 use rusd_mvcc::backend::{Backend as _, Batch, Bucket, MemBackend};
-use rusd_obs::log::known;
 use rusd_pb::raftpb::Entry;
 use rusd_raft::driver::Change;
-use rusd_raft::log::LogSummary;
 use rusd_state::apply::{self, Machine, Payload, payload};
-use rusd_state::replica::{Agreed, Gap, Recovery};
+use rusd_state::replica::{Agreed, Recovery};
 use rusd_storage::datadir::DataDir;
-use rusd_storage::import::{self, ImportError, Trust};
-use rusd_storage::startup::{self, StartError, StartPlan, StoreFiles};
+use rusd_storage::import::{self, ImportError};
+use rusd_storage::recovery::execute::Result;
+use rusd_storage::recovery::{self, Facts, Outcome, Plan, Refusal};
 use rusd_storage::wal::{Inspected, WalError};
-use rusd_storage::{checkpoint, pairing};
 use std::fs::File;
-use std::path::Path;
 use std::sync::Arc;
 
 /// The buckets that say who the members are and which version the cluster has.
@@ -39,60 +35,56 @@ const CLUSTER_BUCKETS: [(&str, Bucket); 4] = [
 
 /// A start that may go ahead.
 pub(super) struct Preflight {
-    pub log: LogSummary,
-    pub plan: StartPlan,
-    /// Whether the database file has been read through.
-    pub trust: Trust,
+    pub wal: Inspected,
+    pub facts: Facts,
+    pub plan: Plan,
     /// The members and the v2 tree as of the commit index. The machine has no keys.
     pub state: Agreed,
     /// The replay that has led there.
     pub recovery: Recovery,
 }
 
-/// Checks the directory with this WAL, which lies in `wal_dir`.
+/// Plans the start from this directory and WAL, and logs the plan.
 pub(super) fn check(
     config: &Config,
     dir: &DataDir,
-    (wal_dir, wal): (&Path, &Inspected),
-    is_given_up: bool,
+    wal: Inspected,
+    damage: Option<&str>,
     ask: &dyn Ask,
-) -> Result<Preflight, String> {
-    let log = wal.summary().map_err(|error| error.to_string())?;
-    let (snap_dir, engine_dir, path) = (dir.snap(), dir.engine(), dir.snap_db());
-    if let Some(database) = dir.database().filter(|_| wal.broken.is_none()) {
-        pairing::check((wal_dir, &log), (&path, database), &dir.wal())?;
+) -> Result<Preflight> {
+    let has_v2 = release::minor().has_v2;
+    let mut facts = recovery::inspect(&wal, (&dir.snap(), &dir.engine()), dir.database(), has_v2)?;
+    (facts.force_new_cluster, facts.damage) = (config.force_new_cluster, damage.map(str::to_owned));
+    if let Some((_, reason)) = facts.outvoted.as_ref().filter(|_| config.force_new_cluster) {
+        tracing::warn!(reason, "the new cluster begins with a store that was outvoted");
     }
-    let files = StoreFiles {
-        snap_dir: &snap_dir,
-        database: dir.database(),
-        engine_dir: &engine_dir,
-        needs_snap_file: release::minor().has_v2,
-        is_given_up,
-    };
-    let plan = startup::plan(wal, &log, files).map_err(|error| match error {
-        StartError::TruncatedLog(broken) => advice::short_log(config, dir, wal_dir, &broken),
-        StartError::Other(reason) => reason,
+    let plan = recovery::make_plan(&mut facts).map_err(|refusal| match refusal {
+        Refusal::TruncatedWal(short) => advice::short_log(config, dir, &facts.wal_dir, &short),
+        other => other.to_string(),
     })?;
-    check_v2_keys(config.v2_deprecation, &plan.beginning.cluster)?;
+    check_v2_keys(config.v2_deprecation, &facts.snapshot.cluster)?;
 
-    let database = plan.received.as_ref().or(dir.database());
-    let mut trust = Trust::Known;
-    if let Some(file) = database.filter(|_| !is_given_up)
-        && !checkpoint::is_known_to(&engine_dir, file)
-    {
-        import::verify(file).map_err(|error| format!("{}: {error}", path.display()))?;
-        trust = Trust::Verified;
+    let received = plan.uses_received.then(|| facts.open_received()).transpose()?;
+    let database = received.as_ref().or(dir.database());
+    if let Some(file) = database.filter(|_| plan.verifies_database) {
+        import::verify(file).map_err(|error| format!("{}: {error}", dir.snap_db().display()))?;
     }
-    let (recovery, state) = replay_cluster(config, wal, &log, &plan, database, is_given_up)?;
-    let own = MemberId(wal.metadata.node_id);
+    let (recovery, state) = replay_cluster(config, &wal, &facts, &plan, database)?;
+    let members = state.cluster.members();
     admit(config, &state)?;
-    upgrade::refuse_skip(own, state.cluster.members(), &log.tail, ask)?;
-    if let Some(database) = database.filter(|_| plan.is_database_ahead) {
-        let (last, commit) = (log.last_index, log.hard_state.commit);
-        let gap = Gap::BehindLog { log: last, commit, reached: plan.database.0 };
-        check_database_ahead(config, gap, own, state.cluster.members(), database)?;
+    upgrade::refuse_skip(MemberId(wal.metadata.node_id), members, &facts.log.tail, ask)?;
+
+    facts.add_members(members, dir.database());
+    let mut plan = recovery::make_plan(&mut facts)?;
+    if let Outcome::WithoutStore(reason) = &mut plan.outcome {
+        // The member reports it for as long as it has no store.
+        *reason = pinned_path::resolve(reason).into_owned();
     }
-    Ok(Preflight { log, plan, trust, state, recovery })
+    tracing::info!(reason = plan.outcome.reason(), "planned the recovery");
+    if let Some(reason) = &plan.ignored_note {
+        tracing::warn!(reason, "ignoring the WAL's sync note; the newest writes may be missing");
+    }
+    Ok(Preflight { wal, facts, plan, state, recovery })
 }
 
 /// Refuses a cluster that this release, with these flags, must not be a member of.
@@ -113,48 +105,24 @@ pub(super) fn admit(config: &Config, Agreed { machine, cluster }: &Agreed) -> Re
     Ok(())
 }
 
-/// Refuses a database that is ahead of the log where neither can be brought up to the other.
-/// `members` are those of the log.
-fn check_database_ahead(
-    config: &Config,
-    gap: Gap,
-    own: MemberId,
-    members: &Members,
-    database: &File,
-) -> Result<(), String> {
-    let advice = "To go on from the database: etcdutl snapshot restore --skip-hash-check";
-    if config.force_new_cluster {
-        return Err(format!("{}: {gap}. {advice}", known::AHEAD_OF_LOG));
-    }
-    let in_database = import::members(database).map_err(|error| error.to_string())?;
-    let has_other_voter = in_database.values().any(|other| other.id != own.0 && !other.is_learner);
-    // It would elect itself, beside the voters that have joined since.
-    if members.conf_state().voters == [own.0] && has_other_voter {
-        return Err(format!("{gap}, and the database has voters that the log lacks. {advice}"));
-    }
-    Ok(())
-}
-
 /// Applies the committed entries that concern members, versions or the v2 tree.
 fn replay_cluster(
     config: &Config,
     wal: &Inspected,
-    log: &LogSummary,
-    plan: &StartPlan,
+    Facts { log, snapshot, .. }: &Facts,
+    plan: &Plan,
     database: Option<&File>,
-    is_given_up: bool,
-) -> Result<(Recovery, Agreed), String> {
+) -> Result<(Recovery, Agreed)> {
     let backend = MemBackend::default();
     // A damaged store has no rows to give.
     let rows = database.and_then(|file| cluster_rows(file).ok()).unwrap_or_default();
     let recorded_index = rows.consistent_index;
     backend.submit(rows);
-    let machine = Machine::open(Arc::new(backend), options(config)).map_err(|e| e.to_string())?;
-    let mut state = Agreed { machine, cluster: plan.beginning.cluster.clone() };
-    let snapshot = (plan.beginning.index, plan.beginning.term);
-    let mut recovery = Recovery::new(log.clone(), snapshot).map_err(|gap| gap.to_string())?;
-    let reached = if plan.is_database_ahead { 0 } else { plan.database.0 };
-    recovery.reach(reached.max(snapshot.0)).map_err(|gap| gap.to_string())?;
+    let machine = Machine::open(Arc::new(backend), options(config))?;
+    let mut state = Agreed { machine, cluster: snapshot.cluster.clone() };
+    let mut recovery = Recovery::new(log.clone(), (snapshot.index, snapshot.term))?;
+    let reached = if plan.outcome.is_database_ahead() { 0 } else { plan.database.0 };
+    recovery.reach(reached.max(snapshot.index))?;
     let (from, commit) = recovery.ahead().into_inner();
     let now = Time::of_day(SystemClock.unix());
     let mut visit = |entry: Entry| match concerns_cluster(&entry) {
@@ -162,16 +130,15 @@ fn replay_cluster(
         false => Ok(()),
     };
     if from <= commit {
-        wal.reader().for_each(from, commit, &mut visit).map_err(|error| error.to_string())?;
+        wal.reader().for_each(from, commit, &mut visit)?;
     }
-    if is_given_up && release::minor().has_max_learners {
-        let index = recovery.newest_limited_change();
-        if index > recorded_index {
-            return Err(format!(
-                "only the store recorded whether entry {index} added a learner, which depends on \
-                 --max-learners: remove this member and add it again"
-            ));
-        }
+    let (has_store, index) =
+        (!matches!(plan.outcome, Outcome::WithoutStore(_)), recovery.newest_limited_change());
+    if !has_store && release::minor().has_max_learners && index > recorded_index {
+        Err(format!(
+            "only the store recorded whether entry {index} added a learner, which depends on \
+             --max-learners: remove this member and add it again"
+        ))?;
     }
     Ok((recovery, state))
 }

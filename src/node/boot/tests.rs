@@ -5,9 +5,12 @@ use bytes::Bytes;
 use prost::Message as _;
 use rusd_base::url::Url;
 use rusd_bbolt::testing::{consistent_index, file};
+use rusd_cluster::members::add_change;
 use rusd_config::testing::serve as config_of;
 use rusd_mvcc::backend::{Backend as _, Batch, Bucket, RowReader as _};
 use rusd_pb::mvccpb::KeyValue;
+use rusd_pb::raftpb::HardState;
+use rusd_storage::snap::{self, Snap};
 
 /// No member is there.
 struct Nobody;
@@ -255,4 +258,18 @@ fn boot_keeps_its_log_in_the_data_directory_itself_if_told_to() {
         assert_eq!(boot_revision(&config), 1);
     }
     assert_eq!(std::fs::read(dir.path().join("notes")).unwrap(), b"mine");
+}
+
+#[test]
+fn boot_sees_a_marker_that_is_written_while_it_waits_for_the_lock() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = config(dir.path(), &[]);
+    let running = boot(&config, &Nobody).unwrap();
+    let next = std::thread::spawn(move || boot(&config, &Nobody).err());
+    std::thread::sleep(Duration::from_millis(300));
+    rusd_storage::markers::Outvoted::of(running.dir.member()).write("outvoted").unwrap();
+    running.engine.close().unwrap();
+    drop(running);
+    let error = next.join().unwrap().expect("it started with the wrong store");
+    assert!(error.ends_with("says that the store is wrong: outvoted"), "{error}");
 }

@@ -18,14 +18,16 @@ pub use snapshot_file::check_snapshot;
 use super::datadir::{LOCK_FILE, newest_engine};
 use super::engine::{Engine, EngineError};
 use super::markers::Outvoted;
+use super::recovery::facts::EngineFacts;
+use super::recovery::plan::{EnginePlan, plan_engine};
+use super::recovery::{self, Refusal};
 use super::snap::{self, Snap};
-use super::startup::{self, StartError, StoreFiles};
-use super::wal::{Inspected, WalError, inspect};
-use super::{import, ownership, pairing};
+use super::wal::{Inspected, Metadata, WalError, inspect};
+use super::{import, ownership};
 use database::Database;
 use rusd_cluster::state::Cluster;
-use rusd_mvcc::backend::Backend as _;
 use rusd_pb::raftpb::ConfState;
+use rusd_raft::log::LogSummary;
 use rustix::fs::FlockOperation;
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
@@ -114,23 +116,14 @@ pub fn check(root: &Path, wal: Option<&Path>, report: &mut dyn Report) -> Result
     let Some(log) = check_log(&mut check, &wal)? else { return Ok(check.verdict) };
     let (snap_dir, engine_dir) = (member.join("snap"), newest_engine(&member));
     let database_file = database_file.filter(|file| !import::is_blank(file));
-    let files = StoreFiles {
-        snap_dir: &snap_dir,
-        database: database_file.as_ref(),
-        engine_dir: &engine_dir,
-        // Only 3.6 and later write a storage version.
-        needs_snap_file: !database_file
-            .as_ref()
-            .is_some_and(|file| matches!(import::storage_version(file), Ok(Some(_)))),
-        is_given_up: false,
-    };
-    check_start(&mut check, &member, &wal, &log, files)?;
+    let summary = log.summary().map_err(|error| other(&wal, error))?;
+    check_start(&mut check, &member, &log, (&snap_dir, &engine_dir), database_file.as_ref());
     check_snapshots(&mut check, &snap_dir, &log)?;
     let database = match &database_file {
         Some(file) => database::check(&mut check, &database_path, file, &log)?,
         None => None,
     };
-    check_engine(&mut check, &engine_dir, &log, database.as_ref())?;
+    check_engine(&mut check, &engine_dir, (log.metadata, &summary), database.as_ref())?;
     let outvoted = Outvoted::of(member);
     if let Some(reason) = outvoted.read() {
         check.find(Verdict::Damaged, &outvoted.path(), format!("the store is wrong: {reason}"));
@@ -192,42 +185,39 @@ fn check_log(check: &mut Check<'_>, dir: &Path) -> Result<Option<Inspected>> {
     Ok(Some(log))
 }
 
-/// Reports what a start would decide.
+/// Reports the plan of a start.
 fn check_start(
     check: &mut Check<'_>,
     member: &Path,
-    wal_dir: &Path,
     wal: &Inspected,
-    files: StoreFiles<'_>,
-) -> Result<()> {
-    let log = wal.summary().map_err(|error| other(wal_dir, error))?;
-    let path = files.snap_dir.join("db");
-    let pair = |file| pairing::check((wal_dir, &log), (&path, file), &member.join("wal"));
-    let paired = files.database.map_or(Ok(()), pair).map_err(StartError::Other);
-    let plan = match paired.and_then(|()| startup::plan(wal, &log, files)) {
-        Ok(plan) => plan,
+    (snap_dir, engine_dir): (&Path, &Path),
+    database: Option<&File>,
+) {
+    // Only 3.6 and later write a storage version.
+    let is_v3_5 = !database.is_some_and(|db| matches!(import::storage_version(db), Ok(Some(_))));
+    let planned = recovery::inspect(wal, (snap_dir, engine_dir), database, is_v3_5)
+        .map_err(Refusal::Other)
+        .and_then(|mut facts| Ok((recovery::make_plan(&mut facts)?, facts)));
+    let (plan, facts) = match planned {
+        Ok(planned) => planned,
         Err(error) => {
-            let place =
-                if matches!(error, StartError::TruncatedLog(_)) { &wal.end.0 } else { member };
-            check.find(Verdict::Damaged, place, format!("a start is refused: {error}"));
-            return Ok(());
+            let place = if matches!(error, Refusal::TruncatedWal(_)) { &wal.end.0 } else { member };
+            return check.find(Verdict::Damaged, place, format!("a start is refused: {error}"));
         }
     };
+    let (path, snapshot, index) = (facts.database_path(), facts.snapshot.index, plan.database.0);
     if let Some(reason) = plan.ignored_note {
         check.find(Verdict::Repairable, &wal.end.0, format!("{reason}, so a start ignores it"));
     }
-    if plan.received.is_some() {
-        let text =
-            format!("is before snapshot {}, whose database lies beside it", plan.beginning.index);
+    if plan.uses_received {
+        let text = format!("is before snapshot {snapshot}, whose database lies beside it");
         check.find(Verdict::Repairable, &path, text);
     }
-    if plan.is_database_ahead {
-        let index = plan.database.0;
+    if plan.outcome.is_database_ahead() {
         let text =
             format!("has applied entry {index}, which the log lacks; a start goes on from it");
         check.find(Verdict::Repairable, &path, text);
     }
-    Ok(())
 }
 
 /// Checks each of etcd's snapshot files.
@@ -237,7 +227,7 @@ fn check_snapshots(check: &mut Check<'_>, dir: &Path, log: &Inspected) -> Result
         log.snapshots.iter().copied().filter(|(index, _)| *index <= commit).collect();
     let (mut newest, mut damaged) = (0, Vec::new());
     let newest_recorded = recorded.iter().map(|(index, _)| *index).max().unwrap_or(0);
-    for path in snap_files(dir)? {
+    for path in snap::paths(dir).map_err(|error| other(dir, error))? {
         let bytes = std::fs::read(&path).map_err(|error| error.to_string());
         let snap = match bytes.and_then(|bytes| snap::parse(bytes.into())) {
             Ok(snap) => snap,
@@ -295,26 +285,10 @@ fn members(snap: &Snap) -> std::result::Result<usize, String> {
     Ok(table.len())
 }
 
-fn snap_files(dir: &Path) -> Result<Vec<PathBuf>> {
-    let entries = match std::fs::read_dir(dir) {
-        Err(e) if e.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        other => other.map_err(io(dir))?,
-    };
-    let mut paths = Vec::new();
-    for entry in entries {
-        let path = entry.map_err(io(dir))?.path();
-        if path.extension().is_some_and(|ext| ext == "snap") {
-            paths.push(path);
-        }
-    }
-    paths.sort_unstable();
-    Ok(paths)
-}
-
 fn check_engine(
     check: &mut Check<'_>,
     dir: &Path,
-    log: &Inspected,
+    (identity, log): (Metadata, &LogSummary),
     database: Option<&Database<'_>>,
 ) -> Result<()> {
     if !dir.exists() {
@@ -322,14 +296,11 @@ fn check_engine(
         return Ok(());
     }
     if !ownership::is_accessible(dir) {
-        check.find(
-            Verdict::Repairable,
-            dir,
-            "has another user's files; the next start makes it again",
-        );
+        let text = "has another user's files; the next start makes it again";
+        check.find(Verdict::Repairable, dir, text);
         return Ok(());
     }
-    let engine = match Engine::inspect(dir, log.metadata) {
+    let engine = match Engine::inspect(dir, identity) {
         Ok(Ok(engine)) => engine,
         Ok(Err(reason)) => {
             let text = format!("{reason}; the next start makes it again");
@@ -340,9 +311,11 @@ fn check_engine(
         Err(EngineError::Io { path, source }) => return Err(CheckError::Io { path, source }),
         Err(error) => return Err(other(dir, error)),
     };
-    let (index, term) = engine.position();
-    let is_ahead = index > database.map_or(0, |database| database.index);
-    if is_ahead && index >= log.bounds.0 && log.term(index) != Some(term) {
+    let facts = EngineFacts::read(&engine, database.map(|database| database.file));
+    let facts = facts.map_err(|error| other(dir, error))?;
+    // A store that lacks a required index has been reported as a refusal.
+    let (plan, index, term) = (plan_engine(&facts, log, 0), facts.index, facts.term);
+    if plan == EnginePlan::AheadOfWal {
         let text = format!(
             "has applied entry {index} in term {term}, which the log does not have; the next start \
              makes it again"
@@ -353,14 +326,17 @@ fn check_engine(
     let revision = engine.revision();
     let text = format!("every row reads, up to entry {index} and revision {revision}");
     check.find(Verdict::Sound, dir, text);
-    match database {
-        Some(database) => rows::compare(check, dir, &engine, database),
-        None if engine.lacks(None) && log.bounds.0 <= 1 => {
-            let text = "had its older revisions in the database file, which is gone; the next \
-                        start makes it again from the log";
-            check.find(Verdict::Repairable, dir, text);
-            Ok(())
+    let cause = match (plan, database) {
+        (EnginePlan::OtherDatabase, _) => {
+            "was made from another state of the database file; the next start makes it again"
         }
-        None => Ok(()),
-    }
+        (EnginePlan::DatabaseGone, _) if log.first_index <= 1 => {
+            "had its older revisions in the database file, which is gone; the next start makes it \
+             again from the log"
+        }
+        (_, Some(database)) => return rows::compare(check, dir, &engine, database),
+        (_, None) => return Ok(()),
+    };
+    check.find(Verdict::Repairable, dir, cause);
+    Ok(())
 }

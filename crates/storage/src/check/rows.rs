@@ -1,6 +1,5 @@
 //! The rows of the database file against those of the engine, both in key order.
 
-use super::super::checkpoint;
 use super::super::engine::Engine;
 use super::database::{Database, main};
 use super::{Check, Result, Verdict, other};
@@ -31,13 +30,6 @@ pub(super) fn compare(
     engine: &Engine,
     database: &Database<'_>,
 ) -> Result<()> {
-    let known = checkpoint::is_known(database.file, engine);
-    if !known.map_err(|error| other(&database.path, error))? {
-        let text =
-            "was made from another state of the database file; the next start makes it again";
-        check.find(Verdict::Repairable, dir, text);
-        return Ok(());
-    }
     let progress = &mut |at, end| check.report.progress("rows", at, end);
     let (rows, differences) = differences(dir, engine, database, progress)?;
     if differences.is_empty() {

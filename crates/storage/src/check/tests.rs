@@ -2,11 +2,11 @@
 
 use super::*;
 use crate::import::{self, Trust};
-use crate::wal::{Metadata, Wal};
+use crate::wal::Wal;
 use bytes::Bytes;
 use prost::Message as _;
 use rusd_bbolt::testing::{self, consistent_index};
-use rusd_mvcc::backend::{Batch, Op};
+use rusd_mvcc::backend::{Backend as _, Batch, Op};
 use rusd_pb::raftpb::{Entry, HardState, SnapshotMetadata};
 use rusd_pb::{raftpb, snappb};
 use std::os::unix::fs::FileExt as _;

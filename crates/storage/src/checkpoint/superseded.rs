@@ -6,6 +6,7 @@
 //! meta pages are made invalid before its lock is released, and the tool fails to open it. The file
 //! is never emptied: bbolt would initialize it, and the tool would install an empty store.
 
+use crate::file_identity::is_same_file;
 use rusd_bbolt::{Db, PAGE_BYTES};
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io;
@@ -87,7 +88,7 @@ fn leads_to(link: &Path, file: &Metadata) -> bool {
     // The name comes first: a `stat` of any open file could hang on a dead network mount.
     let is_named = |target: &str| target.trim_end_matches(" (deleted)").ends_with("/db");
     fs::read_link(link).is_ok_and(|target| is_named(&target.to_string_lossy()))
-        && fs::metadata(link).is_ok_and(|it| (it.dev(), it.ino()) == (file.dev(), file.ino()))
+        && fs::metadata(link).is_ok_and(|it| is_same_file(&it, file))
 }
 
 fn position(fdinfo: &Path) -> Option<u64> {

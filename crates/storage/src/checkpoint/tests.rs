@@ -6,6 +6,10 @@ use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt as _;
 use tempfile::TempDir;
 
+fn is_known(file: &File, engine: &Engine) -> bool {
+    engine.read_origin().matches(&Fingerprint::of(file).unwrap())
+}
+
 struct World {
     tmp: TempDir,
     engine: Engine,
@@ -61,7 +65,7 @@ impl World {
         let file = File::open(self.tmp.path().join("db")).unwrap();
         let db = Db::open(&file).unwrap();
         db.check().unwrap();
-        assert!(is_known(&file, &self.engine).unwrap());
+        assert!(is_known(&file, &self.engine));
         let keys = db.bucket(b"key").unwrap().unwrap();
         let rows = db.walk(&keys, Direction::Forward);
         let rows = rows.filter(|item| matches!(item, Ok(Item::Row(..)))).count();
@@ -280,13 +284,13 @@ fn what_was_not_published_does_not_count() {
     assert!(!world.tmp.path().join(TEMPORARY).exists());
     // An interrupted growth is no touch, any other change is one.
     let file = OpenOptions::new().read(true).write(true).open(world.tmp.path().join("db")).unwrap();
-    let state = fingerprint::state(&file).unwrap();
+    let state = Fingerprint::of(&file).unwrap().state();
     world.engine.writing_origin([state, Bytes::from(vec![0; 32])].concat().into()).unwrap();
-    assert!(is_known(&file, &world.engine).unwrap());
+    assert!(is_known(&file, &world.engine));
     file.write_all_at(&[1], world.len() - 1).unwrap();
-    assert!(is_known(&file, &world.engine).unwrap());
+    assert!(is_known(&file, &world.engine));
     world.engine.wrote_origin(Bytes::from(vec![0; 32]));
-    assert!(!is_known(&file, &world.engine).unwrap());
+    assert!(!is_known(&file, &world.engine));
     world.engine.close().unwrap();
 }
 

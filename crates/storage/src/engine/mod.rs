@@ -22,7 +22,6 @@ mod write;
 pub use last_level::LastLevel;
 pub use lease_changes::LeaseChanges;
 pub use open::{EngineError, OpenKind, Opened};
-pub use origin::read_origin;
 pub use view::{Rows, View};
 
 use arc_swap::ArcSwap;
@@ -196,7 +195,8 @@ struct Inner {
     work: Condvar,
     /// `submit` waits here for room, `flush` for its turn.
     done: Condvar,
-    origin: Mutex<origin::File>,
+    /// Written by one thread at a time: the one that imports or writes the database file.
+    origin: std::io::Result<std::fs::File>,
     /// The revision key up to which tables lacked rows when it was opened; `None` in format 1.
     needs: Option<Bytes>,
     /// The newest revision that it had then.
@@ -341,7 +341,7 @@ impl Engine {
             desk: Mutex::default(),
             work: Condvar::new(),
             done: Condvar::new(),
-            origin: Mutex::new(origin::File::read(dir)),
+            origin: origin::open(dir),
             needs: last_level,
             newest,
             memtables_max: AtomicUsize::new(MEMTABLES_BYTES_MAX),

@@ -7,6 +7,7 @@ use super::{
     TABLE_BYTES, TERM_ROW, row_key,
 };
 use super::{index_files, table_lists};
+use crate::file_identity::{FileTimes, ORIGIN_FILE};
 use crate::wal::Metadata;
 use bytes::Bytes;
 use fjall::compaction::Leveled;
@@ -126,8 +127,8 @@ pub(super) fn open(
         match open_existing(dir, identity) {
             Ok(found) => {
                 let engine = Engine::start(dir, found, on_fatal)?;
-                if super::origin::may_be_copied(dir) {
-                    // The copy may have gone over another engine, and left that one's saved index.
+                if FileTimes::at(&dir.join(ORIGIN_FILE)).is_some_and(|it| !it.was_last_written()) {
+                    // `cp -a` may have gone over another engine, and left that one's saved index.
                     engine.remove_parts();
                 }
                 return Ok(Opened { engine, kind: OpenKind::Existing });

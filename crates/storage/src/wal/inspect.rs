@@ -39,7 +39,7 @@ pub struct Inspected {
     pub ignored_note: Option<Broken>,
     /// How many segments there are; their descriptors hold the locks.
     pub segments: usize,
-    pub(super) dir: PathBuf,
+    pub(crate) dir: PathBuf,
     /// Checksum of the last record.
     pub(super) crc: u32,
     pub(super) reader: WalReader,

@@ -4,7 +4,7 @@ use super::files::first_index;
 use super::reader::{Segment, Sparse};
 use super::record::{self, SNAPSHOT};
 use super::{Wal, WalError, io};
-use crate::file_times::is_unlinked;
+use crate::file_identity::is_unlinked;
 use crate::quarantine::unless_missing;
 use parking_lot::{Mutex, RwLock};
 use rusd_base::failpoint;

@@ -10,7 +10,7 @@
 
 use super::reader::Segment;
 use super::{Metadata, SEGMENT_BYTES, WalError, io};
-use crate::file_times::FileTimes;
+use crate::file_identity::FileTimes;
 use crate::ownership;
 use rusd_base::clock::{Clock as _, SystemClock};
 use std::fs::{File, OpenOptions};
