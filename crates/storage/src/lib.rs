@@ -16,6 +16,7 @@
 
 pub mod check;
 pub mod checkpoint;
+pub mod checkpointer;
 pub mod datadir;
 #[doc(hidden)]
 pub mod deprecated;

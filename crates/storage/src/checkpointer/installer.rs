@@ -3,7 +3,6 @@
 //! threads of the new engine would keep that low priority for good.
 
 use super::{Fresh, Install, Replacement};
-use crate::actors::rt;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 
@@ -21,9 +20,8 @@ impl InstallThread {
         let ((asks, asked), (answer, answers)) = (channel(), channel());
         let thread = std::thread::Builder::new().name("installer".into()).spawn(move || {
             for replacement in asked {
-                let fresh = rt::or_abort("installer", || install(&replacement));
                 // Who has asked waits.
-                let _ = answer.send(fresh);
+                let _ = answer.send(install(&replacement));
             }
         })?;
         Ok(InstallThread { asks: Some(asks), answers, thread: Some(thread) })
