@@ -3,6 +3,7 @@
 use super::checkpoint::superseded;
 use super::file_identity::is_same_file;
 use super::ownership;
+use super::quarantine::unless_missing;
 use rusd_base::pinned_path;
 use rustix::fs::FlockOperation;
 use std::fs::{DirBuilder, File, OpenOptions};
@@ -199,10 +200,7 @@ impl DataDir {
             }
         }
         let stand_in = self.stand_in_engine();
-        match std::fs::remove_dir_all(&stand_in) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(io(&stand_in)(error)),
-            _ => Ok(()),
-        }
+        unless_missing(std::fs::remove_dir_all(&stand_in)).map_err(io(&stand_in))
     }
 
     /// Begins a new engine beside one that this user cannot use, as after a run by root.

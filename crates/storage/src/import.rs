@@ -9,7 +9,7 @@ use rusd_bbolt::{self as bbolt, Db, Direction, Item, Pins};
 use rusd_cluster::members::Member;
 use rusd_cluster::version::STORAGE_VERSION;
 use rusd_mvcc::BUCKETS;
-use rusd_mvcc::backend::{Backend, BackendError, Batch, Bucket, Op};
+use rusd_mvcc::backend::{Backend, BackendError, Batch, Bucket};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -63,7 +63,7 @@ pub fn import(path: &Path, file: &File, trust: Trust, engine: &Engine) -> Result
     if trust == Trust::Unknown {
         verify(file)?;
     }
-    let mut import = Import { engine, pending: Vec::new(), pending_bytes: 0 };
+    let (mut pending, mut pending_bytes) = (Vec::new(), 0);
     let mut position = Batch { revision: newest_revision(&db)?, ..Batch::default() };
     for (name, bucket) in BUCKETS.into_iter().filter(|(_, bucket)| *bucket != Bucket::Key) {
         let Some(found) = db.bucket(name.as_bytes())? else { continue };
@@ -81,13 +81,21 @@ pub fn import(path: &Path, file: &File, trust: Trust, engine: &Engine) -> Result
                     position.consistent_index = number("consistent_index")?;
                 }
                 (Bucket::Meta, b"term") => position.term = number("term")?,
-                _ => import.row(bucket, key, value),
+                _ => {
+                    pending_bytes += key.len() + value.len();
+                    pending.push((bucket, key, Some(value)));
+                }
+            }
+            if pending_bytes >= BATCH_BYTES {
+                pending_bytes = 0;
+                // Only the last batch has a position.
+                engine.submit(Batch { ops: std::mem::take(&mut pending), ..Batch::default() });
             }
         }
     }
     let last_level = LastLevel::of(path, Arc::new(file.try_clone()?), &Pins::default())?;
     engine.rest_on(last_level)?;
-    engine.submit_origin(Batch { ops: import.pending, ..position.clone() }, origin)?;
+    engine.submit_origin(Batch { ops: pending, ..position.clone() }, origin)?;
     let took = SystemClock.now().duration_since(begun);
     let index = position.consistent_index;
     match trust {
@@ -193,26 +201,6 @@ pub fn rows(file: &File, bucket: &[u8]) -> Result<Vec<(Bytes, Bytes)>, ImportErr
         }
     }
     Ok(rows)
-}
-
-struct Import<'a> {
-    engine: &'a Engine,
-    pending: Vec<Op>,
-    pending_bytes: usize,
-}
-
-impl Import<'_> {
-    fn row(&mut self, bucket: Bucket, key: Bytes, value: Bytes) {
-        self.pending_bytes += key.len() + value.len();
-        let op: Op = (bucket, key, Some(value));
-        self.pending.push(op);
-        if self.pending_bytes >= BATCH_BYTES {
-            self.pending_bytes = 0;
-            // It brings the engine nowhere: that is for the last batch.
-            let ops = std::mem::take(&mut self.pending);
-            self.engine.submit(Batch { ops, ..Batch::default() });
-        }
-    }
 }
 
 #[cfg(test)]

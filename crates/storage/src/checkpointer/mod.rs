@@ -7,7 +7,6 @@
 //! the WAL and releases segments. This thread removes those, and old `.snap` files.
 
 mod budget;
-mod index;
 mod installer;
 mod rest;
 mod worker;

@@ -1,7 +1,6 @@
 //! The checkpointer's loop.
 
 use super::budget::Budget;
-use super::index::IndexSaver;
 use super::installer::InstallThread;
 use super::rest::Rest;
 use super::{Fresh, Host, HostStatus, Inbox, Install, Replacement, Reply, Request, is_pressing};
@@ -55,6 +54,9 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 /// purgeFileInterval).
 const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 
+/// After this long even a few changes of the key index are saved. A compaction that passes the
+/// newest part makes all parts useless, and those of Kubernetes are five minutes behind.
+const INDEX_AGE_MAX: Duration = Duration::from_secs(60);
 /// The file is read for damage in steps of this size and interval: a gigabyte in 17 minutes.
 const SCRUB_BYTES: usize = 2 * 1024 * 1024;
 const SCRUB_INTERVAL: Duration = Duration::from_secs(2);
@@ -85,7 +87,9 @@ pub struct Worker {
     store: Store,
     installer: InstallThread,
     budget: Budget,
-    index: IndexSaver,
+    /// The key index may cost the disk as much again as the checkpoints.
+    index_budget: Budget,
+    index_saved_at: Instant,
     /// Snapshots that are wanted and not yet written, in order.
     snaps: VecDeque<Point>,
     hurry: bool,
@@ -126,7 +130,8 @@ impl Worker {
         Ok(Worker {
             installer: InstallThread::start(install)?,
             budget: Budget::new(now),
-            index: IndexSaver::new(store.reader.clone(), now),
+            index_budget: Budget::new(now),
+            index_saved_at: now,
             snaps: VecDeque::new(),
             hurry: false,
             shrink: Vec::new(),
@@ -174,7 +179,7 @@ impl Worker {
             let mut pace = || if has_request() { !inbox.is_interrupted() } else { rest() };
             match self.host.status().is_space_low {
                 true => self.store.reader.drop_saved_index(),
-                false => self.index.look(now, log_bytes, &mut pace),
+                false => self.save_index(now, log_bytes, &mut pace),
             }
             self.store.checkpoint.free_replaced(&mut pace);
             let engine = self.store.engine.now();
@@ -252,6 +257,21 @@ impl Worker {
             }
         }
         false
+    }
+
+    /// Saves a part of the key index for the next start, if one is due and the budget allows it.
+    fn save_index(&mut self, now: Instant, log_bytes: u64, pace: impl FnMut() -> bool) {
+        let due = self.store.reader.index_due(now - self.index_saved_at >= INDEX_AGE_MAX);
+        self.index_budget.earn(now, log_bytes, due.map_or(0, |due| due.bytes));
+        let Some(due) = due.filter(|due| self.index_budget.affords(due.bytes)) else { return };
+        self.index_saved_at = now;
+        let saved = self.store.reader.save_index(due, pace);
+        self.index_budget.spend(*saved.as_ref().unwrap_or(&due.bytes));
+        match saved {
+            Ok(bytes) => tracing::debug!(bytes, "saved a part of the key index"),
+            // A start then reads all rows, which takes longer.
+            Err(error) => tracing::warn!(%error, "failed to save the key index"),
+        }
     }
 
     /// Whether the file is to stay as it is, since another program is copying it. Pages that are

@@ -8,6 +8,7 @@ use super::{
 };
 use super::{index_files, table_lists};
 use crate::file_identity::{FileTimes, ORIGIN_FILE};
+use crate::quarantine::unless_missing;
 use crate::wal::Metadata;
 use bytes::Bytes;
 use fjall::compaction::Leveled;
@@ -115,7 +116,9 @@ pub(super) fn open(
     on_fatal: OnFatal,
     keeps_index: bool,
 ) -> Result<Opened, EngineError> {
-    remove_aside(dir)?;
+    // Earlier versions renamed an engine before they removed it.
+    let renamed = dir.with_extension("removing");
+    unless_missing(std::fs::remove_dir_all(&renamed)).map_err(io(&renamed))?;
     if std::fs::symlink_metadata(dir).is_ok_and(|found| !found.is_dir()) {
         tracing::warn!(dir = %dir.display(), "the engine's directory is a file: it is removed");
         std::fs::remove_file(dir).map_err(io(dir))?;
@@ -193,15 +196,6 @@ fn clear(dir: &Path, reason: &str, keeps_index: bool) -> Result<(), EngineError>
     std::fs::File::open(dir).and_then(|dir| dir.sync_all()).map_err(io(dir))?;
     let marker = dir.join(DAMAGED_MARKER);
     std::fs::remove_file(&marker).map_err(io(&marker))
-}
-
-/// What earlier versions put aside and were ended before they had removed it.
-fn remove_aside(dir: &Path) -> Result<(), EngineError> {
-    let aside = dir.with_extension("removing");
-    match std::fs::remove_dir_all(&aside) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(io(&aside)(error)),
-        _ => Ok(()),
-    }
 }
 
 fn is_missing_or_empty(dir: &Path) -> Result<bool, EngineError> {

@@ -5,6 +5,8 @@ use super::plan::{EnginePlan, plan, plan_engine};
 use crate::wal::sync_watermark::{Broken, Reach};
 
 type Edit<T> = fn(&mut T);
+/// A part of the plan, or of the refusal.
+type Expected = Result<&'static str, &'static str>;
 
 /// Entries 11 to 40 of term 2, committed up to 30; a snapshot at 10; the database at 20.
 fn healthy() -> Facts {
@@ -48,7 +50,7 @@ fn plan_chooses_the_store_or_refuses() {
     let forced: Edit<Facts> = |f| f.force_new_cluster = true;
     let overwritten: Edit<Facts> = |f| db(f).is_overwritten = true;
     let restored: Edit<Facts> = |f| db(f).is_just_restored = true;
-    let table: &[(&[Edit<Facts>], Result<&str, &str>)] = &[
+    let table: &[(&[Edit<Facts>], Expected)] = &[
         (&[], Ok("FromDatabase, uses_received: false, database: (20, 2), verifies_database: f")),
         (&[|f| db(f).is_known = false], Ok("verifies_database: true")),
         (&[|f| db(f).error = Some("no meta page".into())], Err("db: no meta page")),
