@@ -6,6 +6,7 @@
 //! decides what an entry does to the store, and defines no disk format.
 
 pub mod actors;
+mod deprecated;
 pub mod gateway;
 pub mod grpc;
 pub mod grpcproxy;

@@ -1,7 +1,7 @@
 //! Compactor: proposes the compactions that `--auto-compaction-*` ask for, while this member leads.
 //! It samples in every standing, so that a new leader goes on where the old one stopped.
 
-use crate::actors::published::Published;
+use crate::actors::raft::RaftHandle;
 use crate::actors::rt::{Life, Restartable};
 use rusd_base::clock::Clock;
 use rusd_base::error::{Error, Result};
@@ -23,7 +23,7 @@ pub struct Compactor {
     /// After this long without an answer a compaction has failed.
     request_timeout: Duration,
     reader: Reader,
-    shared: Arc<Published>,
+    raft: RaftHandle,
     clock: Arc<dyn Clock>,
 }
 
@@ -35,16 +35,16 @@ struct Proposed {
 
 impl Compactor {
     /// Begins now; what an earlier life sampled is lost, so a period begins anew.
-    pub fn new(
+    pub(crate) fn begin(
         retention: Retention,
         request_timeout: Duration,
         reader: Reader,
-        shared: Arc<Published>,
+        raft: RaftHandle,
         clock: Arc<dyn Clock>,
     ) -> Compactor {
         let mut core = AutoCompact::new(retention, clock.now());
         core.sample(reader.revision());
-        Compactor { core, proposed: None, request_timeout, reader, shared, clock }
+        Compactor { core, proposed: None, request_timeout, reader, raft, clock }
     }
 
     fn arm(core: &AutoCompact, life: &mut Life<'_, Self>) {
@@ -72,7 +72,7 @@ impl Compactor {
     /// Whether a compaction was due: it is on its way then.
     fn propose_if_due(&mut self) -> bool {
         let now = self.clock.now();
-        let leading = self.shared.standing().is_leader;
+        let leading = self.raft.state().raft.standing().is_leader;
         let Some(revision) = self.core.due(now, leading, self.reader.revision()) else {
             return false;
         };
@@ -92,7 +92,7 @@ impl Compactor {
         let compaction = Some(rpc::CompactionRequest { revision, physical: false });
         let request = rpc::InternalRaftRequest { compaction, ..Default::default() };
         // Refused, the reply is dropped, which the answer's end tells.
-        let _ = self.shared.propose(request, Some(reply));
+        let _ = self.raft.submit(request, Some(reply));
         self.proposed = Some(Proposed { revision, at: now, answer });
         true
     }
@@ -163,8 +163,8 @@ impl Restartable for Compactor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::inbox::{Ask, Outlet};
-    use crate::actors::testing::{ManualClock, published};
+    use crate::actors::raft::messages::RaftRequest;
+    use crate::actors::testing::{ManualClock, TestNode};
     use prost::Message as _;
     use rusd_mvcc::backend::MemBackend;
     use rusd_raft::driver::Standing;
@@ -174,8 +174,7 @@ mod tests {
     struct World {
         compactor: Compactor,
         clock: Arc<ManualClock>,
-        shared: Arc<Published>,
-        outlet: Outlet,
+        node: TestNode,
         machine: Machine,
         index: u64,
     }
@@ -184,20 +183,23 @@ mod tests {
         fn new(retention: Retention) -> World {
             let machine =
                 Machine::open(Arc::new(MemBackend::default()), Options::default()).unwrap();
-            let (shared, outlet) = published();
             let clock = ManualClock::start();
-            let compactor = Compactor::new(
+            let node = TestNode::new(clock.clone());
+            let compactor = Compactor::begin(
                 retention,
                 Duration::from_secs(7),
                 machine.reader(),
-                shared.clone(),
+                node.raft.clone(),
                 clock.clone(),
             );
-            World { compactor, clock, shared, outlet, machine, index: 0 }
+            World { compactor, clock, node, machine, index: 0 }
         }
 
         fn lead(&self, is_leader: bool) {
-            self.shared.publish_standing(Standing { is_leader, ..Standing::default() });
+            self.node
+                .publishers
+                .raft
+                .publish_standing(Standing { is_leader, ..Standing::default() });
         }
 
         fn put(&mut self, count: u64) {
@@ -220,7 +222,9 @@ mod tests {
         }
 
         fn reply(&mut self, outcome: Result<Reply>) {
-            let Some(Ask::Propose(Proposal { data, waiter, .. })) = self.outlet.take() else {
+            let Some(RaftRequest::Propose(Proposal { data, waiter, .. })) =
+                self.node.requests.take()
+            else {
                 panic!("nothing was proposed");
             };
             let request = rpc::InternalRaftRequest::decode(data).unwrap();
@@ -267,8 +271,8 @@ mod tests {
         w.clock.pass(Duration::from_secs(7));
         assert!(w.compactor.take_answer());
         assert_eq!(w.look(), Some(6));
-        drop(w.outlet.take());
-        let Some(Ask::Propose(Proposal { waiter, .. })) = w.outlet.take() else {
+        drop(w.node.requests.take());
+        let Some(RaftRequest::Propose(Proposal { waiter, .. })) = w.node.requests.take() else {
             panic!("proposed twice");
         };
         drop(waiter);

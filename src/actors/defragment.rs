@@ -4,8 +4,8 @@
 mod schedule;
 
 use crate::actors::checkpointer::CheckpointerHandle;
-use crate::actors::messages::ToStore;
-use crate::actors::published::Published;
+use crate::actors::node_state::NodeState;
+use crate::actors::store::ToStore;
 use actix::Recipient;
 use rusd_base::clock::{Clock, SystemClock};
 use rusd_base::{pinned_path, threads};
@@ -79,15 +79,15 @@ impl Defragmenter {
     }
 
     /// Defragments whenever `schedule.rs` says so, until it is dropped. `quota` is in bytes.
-    pub async fn run_automatically(&self, state: &Published, quota: Option<u64>) {
+    pub(crate) async fn run_on_schedule(&self, state: &NodeState, quota: Option<u64>) {
         let mut schedule = DefragSchedule::default();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             // The sizes are about to change while a compaction or a requested run goes on.
-            let is_compacting = state.compacted() < self.reader.compact_revision();
+            let is_compacting = state.store.compacted() < self.reader.compact_revision();
             let turn = self.turn.try_lock().ok();
             let (size, in_use) = (self.reader.size_bytes(), self.reader.size_in_use_bytes());
-            let rank = state.members().iter().filter(|it| it.id < state.member_id.0).count();
+            let rank = state.store.members().iter().filter(|it| it.id < state.member_id.0).count();
             let usage = FileUsage { size, in_use, quota };
             let due = schedule.poll(SystemClock.now(), usage, rank as u32);
             let Some(reason) = due.filter(|_| turn.is_some() && !is_compacting) else { continue };

@@ -4,7 +4,7 @@
 //! A peer is compared before Raft reads its first message, whenever it reconnects or becomes the
 //! leader, and before its store replaces the local one.
 
-use crate::actors::published::Published;
+use crate::actors::node_state::NodeState;
 use crate::actors::rt;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// See the module.
 pub(crate) struct HistoryGuard {
-    shared: Arc<Published>,
+    shared: Arc<NodeState>,
     log: WalReader,
     transport: Transport,
     sampler: LogSampler,
@@ -42,20 +42,20 @@ fn digest_at(log: &WalReader, index: u64) -> Option<u64> {
 }
 
 impl HistoryGuard {
-    pub(crate) fn new(shared: Arc<Published>, log: WalReader, transport: Transport) -> Self {
+    pub(crate) fn new(shared: Arc<NodeState>, log: WalReader, transport: Transport) -> Self {
         HistoryGuard { shared, log, sampler: LogSampler::new(transport.clone()), transport }
     }
 
     /// A sample of the applied entries in `range`, for a peer. `None` while this member leads
     /// and does not know yet how far the log is committed. Blocks.
     pub(crate) fn sample(&self, range: RangeInclusive<u64>) -> Option<LogSample> {
-        let (term, standing) = (self.shared.promoted_term(), self.shared.standing());
+        let (term, standing) = (self.shared.promoted_term(), self.shared.raft.standing());
         if standing.is_leader && term.is_none() {
             return None;
         }
         let leadership = term.map(|term| (term, standing.committed));
         let first = self.log.bounds().0.max(*range.start());
-        let last = self.shared.applied_index().min(*range.end());
+        let last = self.shared.store.applied_index().min(*range.end());
         let indexes = history_check::sample_indexes(first..=last).into_iter();
         let digests = indexes.filter_map(|index| Some((index, digest_at(&self.log, index)?)));
         Some(LogSample { leadership, digests: digests.collect() })
@@ -64,7 +64,7 @@ impl HistoryGuard {
     /// Compares with one peer. `None` if that has to be tried again.
     pub(super) async fn compare(&self, peer: &Member) -> Option<Verdict> {
         // IMPORTANT: in this order, so that the entry was committed in that term at the latest.
-        let position = (self.shared.applied_index(), self.shared.standing().term);
+        let position = (self.shared.store.applied_index(), self.shared.raft.standing().term);
         let sample = self.sampler.request(peer, self.log.bounds().0..=position.0).await?;
         let log = self.log.clone();
         let compare = move || sample.compare(position, |index| digest_at(&log, index));
@@ -77,12 +77,12 @@ impl HistoryGuard {
     }
 
     fn peers(&self) -> Vec<Member> {
-        let members = self.shared.members();
+        let members = self.shared.store.members();
         members.iter().filter(|member| member.id != self.shared.member_id.0).cloned().collect()
     }
 
     fn exit_if_contradicted(&self, verdicts: &[(MemberId, Verdict)]) {
-        let voters = self.shared.members().conf_state().voters;
+        let voters = self.shared.store.members().conf_state().voters;
         if let Some(index) = history_check::contradiction(verdicts, &voters) {
             rt::fatal(&advice::other_history(self.shared.member_id, index, "its cluster"));
         }
@@ -91,7 +91,7 @@ impl HistoryGuard {
     /// Compares with all peers, before this member's term or log can disturb them.
     pub(crate) async fn check_at_start(&self) {
         // No leader has written to this log yet.
-        if self.shared.applied_term() <= 1 {
+        if self.shared.store.applied_term() <= 1 {
             return;
         }
         let peers = self.peers();
@@ -116,7 +116,7 @@ impl HistoryGuard {
     pub(crate) async fn run(&self) {
         let mut known: BTreeMap<MemberId, (PeerEpoch, Verdict)> = BTreeMap::new();
         loop {
-            let standing = self.shared.standing();
+            let standing = self.shared.raft.standing();
             let epoch_of = |id| {
                 let leads = (standing.leader == id).then_some(standing.term);
                 self.transport.active_since(id).map(|since| (since, leads))

@@ -1,11 +1,15 @@
 //! What the tests of several actors begin with.
 
-use crate::actors::inbox::{Inbox, Outlet};
-use crate::actors::published::Published;
+use crate::actors::ids::Ids;
+use crate::actors::lease_keeper::LeaseHandle;
+use crate::actors::mailbox::Mailbox;
+use crate::actors::node_state::Publishers;
+use crate::actors::raft::queue::RequestReceiver;
+use crate::actors::raft::{RaftHandle, RaftTiming, RequestQueue};
+use crate::actors::store::StoreLinks;
 use parking_lot::Mutex;
 use rusd_base::clock::Clock;
 use rusd_base::ids::{ClusterId, MemberId};
-use rusd_cluster::members::Members;
 use rusd_pb::raftpb::Message;
 use rusd_rafthttp::stores::Stores;
 use rusd_rafthttp::{Config, RaftSink, StepError, Stepping, Transport};
@@ -36,13 +40,27 @@ impl Clock for ManualClock {
     }
 }
 
-/// What a member that has just begun publishes, and where its inbox leads.
-pub(crate) fn published() -> (Arc<Published>, Outlet) {
-    let (inbox, outlet) = Inbox::new();
-    let (ids, unix) = ((MemberId(1), ClusterId(2)), Duration::ZERO);
-    let members = Members::default();
-    let published = Published::new(ids.0, ids.1, unix, 0, members, Vec::new(), inbox);
-    (Arc::new(published), outlet)
+/// Member 1 without actors: the test publishes in their place, and reads Raft's queue.
+pub(crate) struct TestNode {
+    pub publishers: Publishers,
+    pub raft: RaftHandle,
+    pub requests: RequestReceiver,
+}
+
+impl TestNode {
+    pub fn new(clock: Arc<dyn Clock>) -> TestNode {
+        let publishers = Publishers::new(MemberId(1), ClusterId(2));
+        let ((queue, requests), ids) = (RequestQueue::new(), Ids::new(MemberId(1), Duration::ZERO));
+        let raft =
+            RaftHandle::new(queue, ids, publishers.raft.reader(), clock, RaftTiming::DEFAULT);
+        TestNode { publishers, raft, requests }
+    }
+
+    /// For a StoreActor whose messages nobody reads.
+    pub fn into_store_links(self) -> StoreLinks {
+        let (leases, tokens) = (LeaseHandle::new(Mailbox::new(drop)), Mailbox::new(drop));
+        StoreLinks { state: self.publishers.store, raft: self.raft, leases, tokens }
+    }
 }
 
 /// The raft of a member without peers.

@@ -5,26 +5,27 @@
 
 use super::current_call;
 use super::edge::Edge;
-use crate::actors::handle::AuthHandle;
+use crate::actors::handle::AuthClient;
 use crate::actors::handle::auth::{Credentials, Identity};
 use futures_util::future::Either;
 use rusd_base::error::{Error, Result as Answer};
 use rusd_pb::etcdserverpb as rpc;
 use rusd_state::apply::{self, Reply};
 use rusd_state::auth::{Access, Caller};
+use std::borrow::Cow;
 use tonic::Status;
 
 impl Edge {
     /// Who decides, while authentication is on.
-    pub(super) fn authority(&self) -> Option<&AuthHandle> {
-        self.node.core().map(|core| &core.auth).filter(|authority| authority.view.is_enabled())
+    pub(super) fn authority(&self) -> Option<Cow<'_, AuthClient>> {
+        self.node.auth().filter(|authority| authority.view.is_enabled())
     }
 
     /// Who makes a call; `None` if it does not say, and while authentication is off.
     pub async fn identify(&self, credentials: &Credentials) -> Answer<Option<Identity>> {
         match self.authority() {
             None => Ok(None),
-            Some(authority) => current_call::identify(authority, credentials).await,
+            Some(authority) => current_call::identify(&authority, credentials).await,
         }
     }
 
@@ -39,7 +40,7 @@ impl Edge {
     /// Refuses everyone but root and those with its role.
     pub async fn require_admin(&self, credentials: &Credentials) -> Answer<()> {
         let Some(authority) = self.authority() else { return Ok(()) };
-        let identity = current_call::identify(authority, credentials).await?;
+        let identity = current_call::identify(&authority, credentials).await?;
         let caller = identity.as_ref().map_or(Caller::default(), Identity::caller);
         authority.view.state().permit_admin(&caller)
     }
@@ -51,7 +52,7 @@ impl Edge {
         range: &rpc::RangeRequest,
     ) -> Answer<Option<Identity>> {
         let Some(authority) = self.authority() else { return Ok(None) };
-        let identity = current_call::identify(authority, credentials).await?;
+        let identity = current_call::identify(&authority, credentials).await?;
         let caller = identity.as_ref().map_or(Caller::default(), Identity::caller);
         authority.view.state().permit(&caller, Access::Read, &range.key, &range.range_end)?;
         Ok(identity)
@@ -60,8 +61,8 @@ impl Edge {
     /// Rejects the result of a read if users or roles have changed since its caller was permitted
     /// (etcd v3.5.17 `v3_server.go` doSerialize).
     pub fn require_unchanged_auth(&self, identity: &Option<Identity>) -> Answer<()> {
-        let Some((identity, core)) = identity.as_ref().zip(self.node.core()) else { return Ok(()) };
-        if identity.revision != 0 && identity.revision != core.auth.view.revision() {
+        let Some((identity, auth)) = identity.as_ref().zip(self.node.auth()) else { return Ok(()) };
+        if identity.revision != 0 && identity.revision != auth.view.revision() {
             return Err(Error::AuthOldRevision);
         }
         Ok(())
@@ -111,7 +112,7 @@ impl Edge {
         txn: &rpc::TxnRequest,
     ) -> Answer<Option<Identity>> {
         let Some(authority) = self.authority() else { return Ok(None) };
-        let identity = current_call::identify(authority, credentials).await?;
+        let identity = current_call::identify(&authority, credentials).await?;
         let caller = identity.as_ref().map_or(Caller::default(), Identity::caller);
         apply::permit_txn(&authority.view.state(), &authority.leases, &caller, txn)?;
         Ok(identity)
@@ -124,13 +125,13 @@ impl Edge {
         credentials: &Credentials,
         request: rpc::InternalRaftRequest,
     ) -> impl Future<Output = Result<Reply, Status>> + Send {
-        let Some(authority) = self.authority() else {
+        if self.authority().is_none() {
             return Either::Left(self.propose(request));
-        };
+        }
         let request = Box::new(request);
         Either::Right(async move {
             // Apart, since it is over when the proposal waits.
-            let identity = Box::pin(current_call::identify(authority, credentials)).await?;
+            let identity = Box::pin(self.identify(credentials)).await?;
             self.propose_by(identity, *request).await
         })
     }

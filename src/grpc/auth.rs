@@ -2,11 +2,12 @@
 
 use super::edge::{Edge, unexpected};
 use super::{current_call, who};
-use crate::actors::handle::AuthHandle;
+use crate::actors::handle::AuthClient;
 use crate::actors::handle::auth::Credentials;
 use rusd_base::error::Error;
 use rusd_pb::etcdserverpb as rpc;
 use rusd_state::apply::{AuthReply, Reply};
+use std::borrow::Cow;
 use std::pin::Pin;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
@@ -60,8 +61,8 @@ impl Service {
         }
     }
 
-    fn authority(&self) -> Result<&AuthHandle, Status> {
-        self.0.node.core().map(|core| &core.auth).ok_or_else(|| Status::from(Error::AuthNotEnabled))
+    fn authority(&self) -> Result<Cow<'_, AuthClient>, Status> {
+        self.0.node.auth().ok_or_else(|| Status::from(Error::AuthNotEnabled))
     }
 
     /// A log entry never holds a password in clear.

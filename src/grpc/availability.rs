@@ -1,6 +1,6 @@
 //! What calls get from a member that cannot serve them (`rusd_cluster::lifecycle`).
 
-use crate::actors::handle::NodeHandle;
+use crate::actors::handle::{NodeHandle, NodeState};
 use http::{HeaderMap, HeaderName};
 use rusd_base::error::Error;
 use rusd_cluster::lifecycle::{CallKind, Lifecycle, State};
@@ -35,17 +35,19 @@ pub(super) fn kind_of(method: &Method) -> CallKind {
     }
 }
 
-/// Holds a call while the cluster's only member repairs its store. The client has nowhere else to
-/// go, and clientv3 cancels a watch whose login is rejected.
-pub(super) async fn await_repair(node: &NodeHandle, kind: CallKind) {
-    let Some(core) = node.core() else { return };
-    let lifecycle = core.shared.lifecycle();
+/// The lifecycle by which a call is admitted. While the cluster's only member repairs its store,
+/// the call waits for that: the client has nowhere else to go, and clientv3 cancels a watch whose
+/// login is rejected.
+pub(super) async fn lifecycle_for(state: &NodeState, kind: CallKind) -> Lifecycle {
     let is_held = move |now: Lifecycle| now.is(State::Repairing) && !now.rules().serves(kind);
-    if is_held(lifecycle.get()) && core.shared.members().iter().count() == 1 {
-        let repaired = lifecycle.wait_for(move |now| !is_held(now));
-        // Boxed, so that the future of every other call stays small.
-        let _ = Box::pin(tokio::time::timeout(REPAIR_WAIT_MAX, repaired)).await;
+    let now = state.lifecycle.get();
+    if !is_held(now) || state.store.members().iter().count() != 1 {
+        return now;
     }
+    let repaired = state.lifecycle.wait_for(move |now| !is_held(now));
+    // Boxed, so that the future of every other call stays small.
+    let _ = Box::pin(tokio::time::timeout(REPAIR_WAIT_MAX, repaired)).await;
+    state.lifecycle.get()
 }
 
 /// Rejects a call, before it has any effect, if the member does not serve its kind now.
@@ -67,12 +69,10 @@ pub(super) fn admit(
 
 /// Returns the status that ends an open stream, once the member stops serving its kind.
 pub(super) async fn interrupt(node: NodeHandle, kind: CallKind) -> Status {
-    // A node without state of its own has no lifecycle.
-    let Some(core) = node.core() else { return std::future::pending().await };
     // A snapshot that was fit to be a backup when it began still is.
     let kind = if kind == CallKind::Snapshot { CallKind::Local } else { kind };
-    core.shared.lifecycle().stops_serving(kind).await;
-    with_state(Error::Unhealthy.into(), core.shared.lifecycle().get())
+    node.state().lifecycle.stops_serving(kind).await;
+    with_state(Error::Unhealthy.into(), node.state().lifecycle.get())
 }
 
 fn with_state(mut status: Status, lifecycle: Lifecycle) -> Status {

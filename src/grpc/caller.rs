@@ -189,14 +189,11 @@ impl Caller {
         let mut watching = self.open_watch();
         watching.create(0, revision, Spec::new(key, &[], true, false));
         loop {
-            let notice = match self.edge.node.core() {
-                Some(core) => tokio::select! {
-                    notice = watching.next() => notice,
-                    () = core.shared.lifecycle().stops_serving(CallKind::Replicated) => {
-                        return Err(Error::Unhealthy.into());
-                    }
-                },
-                None => watching.next().await,
+            let notice = tokio::select! {
+                notice = watching.next() => notice,
+                () = self.edge.node.state().lifecycle.stops_serving(CallKind::Replicated) => {
+                    return Err(Error::Unhealthy.into());
+                }
             };
             match notice {
                 Some(Notice::Events(_)) => return Ok(()),

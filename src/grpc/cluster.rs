@@ -2,7 +2,6 @@
 
 use super::edge::Edge;
 use super::{current_call, who};
-use crate::actors::handle::Core;
 use rusd_base::error::Error;
 use rusd_base::ids::MemberId;
 use rusd_base::url::{self, Url};
@@ -24,7 +23,7 @@ impl rpc::cluster_server::Cluster for Service {
         current_call::admin_target(|| format!("peer URLs {}", peer_urls.join(",")));
         self.root_only(&request).await?;
         let as_learner = request.into_inner().is_learner;
-        let (member, members) = self.core()?.add_member(peer_urls, as_learner).await?;
+        let (member, members) = self.0.node.cluster()?.add_member(peer_urls, as_learner).await?;
         let header = self.0.header_without_revision();
         Ok(Response::new(rpc::MemberAddResponse { header, member: Some(member), members }))
     }
@@ -36,7 +35,7 @@ impl rpc::cluster_server::Cluster for Service {
         current_call::admin_target(|| format!("member {}", MemberId(request.get_ref().id)));
         self.root_only(&request).await?;
         let id = MemberId(request.into_inner().id);
-        let members = self.core()?.remove_member(id).await?;
+        let members = self.0.node.cluster()?.remove_member(id).await?;
         let header = self.0.header_without_revision();
         Ok(Response::new(rpc::MemberRemoveResponse { header, members }))
     }
@@ -50,7 +49,7 @@ impl rpc::cluster_server::Cluster for Service {
         let rpc::MemberUpdateRequest { id, peer_ur_ls } = request.into_inner();
         // DEVIATION: etcd does not look at them, and ends when it applies the change.
         peer_urls(&peer_ur_ls)?;
-        let members = self.core()?.update_member(MemberId(id), peer_ur_ls).await;
+        let members = self.0.node.cluster()?.update_member(MemberId(id), peer_ur_ls).await;
         let (members, header) = (members?, self.0.header_without_revision());
         Ok(Response::new(rpc::MemberUpdateResponse { header, members }))
     }
@@ -76,7 +75,7 @@ impl rpc::cluster_server::Cluster for Service {
         self.root_only(&request).await?;
         let token = who::calls(&request).token;
         let id = MemberId(request.into_inner().id);
-        let members = self.core()?.promote_member(id, token).await?;
+        let members = self.0.node.cluster()?.promote_member(id, token).await?;
         let header = self.0.header_without_revision();
         Ok(Response::new(rpc::MemberPromoteResponse { header, members }))
     }
@@ -94,10 +93,6 @@ fn peer_urls(texts: &[String]) -> Result<Vec<String>, Error> {
 }
 
 impl Service {
-    fn core(&self) -> Result<&Core, Status> {
-        self.0.node.core().ok_or_else(|| Status::from(Error::NotImplemented))
-    }
-
     async fn root_only<T>(&self, request: &Request<T>) -> Result<(), Status> {
         self.0.require_admin(&who::calls(request)).await.map_err(Status::from)
     }

@@ -7,7 +7,7 @@
 use super::activity::{CallRecord, Phase};
 use super::observer::Call;
 use crate::actors::handle::auth::{Credentials, Identity};
-use crate::actors::handle::{Answer, AuthHandle};
+use crate::actors::handle::{Answer, AuthClient};
 use futures_util::future::Either;
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::error::Result;
@@ -54,7 +54,7 @@ pub(super) fn admin_target(target: impl FnOnce() -> String) {
 
 /// Authenticates the caller, and records the user.
 pub(super) async fn identify(
-    authority: &AuthHandle,
+    authority: &AuthClient,
     credentials: &Credentials,
 ) -> Result<Option<Identity>> {
     let identity = authority.identify(credentials).await?;

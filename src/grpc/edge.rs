@@ -129,7 +129,7 @@ impl Edge {
     /// Refuses what does not fit into the space quota, after raising this member's alarm, before
     /// any other check (etcd v3.5.17 `api/v3rpc/quota.go`).
     pub async fn check_quota(&self, cost: u64) -> std::result::Result<(), Status> {
-        if cost > 0 && self.node.core().is_some_and(|core| !core.shared.disk().needed.is_empty()) {
+        if cost > 0 && !self.node.state().disk.status().needed.is_empty() {
             return Err(Error::NoSpace.into());
         }
         if cost == 0 || self.reads.quota.fits(cost) {

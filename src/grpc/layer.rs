@@ -12,7 +12,7 @@ use crate::actors::handle::NodeHandle;
 use http::{HeaderMap, HeaderName, Request, Response};
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::error::{Error, Result};
-use rusd_cluster::lifecycle::CallKind;
+use rusd_cluster::lifecycle::{CallKind, Lifecycle};
 use rusd_pb::methods::{self, Kind, Lookup, Method};
 use std::future::Future;
 use std::sync::Arc;
@@ -71,8 +71,8 @@ where
     };
     let method = head.method;
     let kind = availability::kind_of(method);
-    availability::await_repair(&edge.node, kind).await;
-    if let Err(status) = check(edge, method, kind, request.headers()) {
+    let lifecycle = availability::lifecycle_for(edge.node.state(), kind).await;
+    if let Err(status) = check(edge, method, kind, lifecycle, request.headers()) {
         edge.options.observer.refused(method, status.code());
         let (activity, peer) = (edge.options.activity.clone(), request.extensions().get());
         let record = CallRecord::new(activity, method, peer, SystemClock.now());
@@ -144,15 +144,14 @@ fn check(
     edge: &Edge,
     method: &Method,
     kind: CallKind,
+    lifecycle: Lifecycle,
     headers: &HeaderMap,
 ) -> std::result::Result<(), Status> {
     let raft = edge.node.raft_status();
     if raft.is_learner && !served_by_learner(method) {
         return Err(Error::NotSupportedForLearner.into());
     }
-    if let Some(core) = edge.node.core() {
-        availability::admit(core.shared.lifecycle().get(), kind, headers)?;
-    }
+    availability::admit(lifecycle, kind, headers)?;
     let version = headers.get(&CLIENT_API_VERSION).and_then(|value| value.to_str().ok());
     let kind = if method.kind == Kind::Unary { "unary" } else { "stream" };
     edge.options.observer.client_request(kind, version.unwrap_or("unknown"));

@@ -132,7 +132,7 @@ impl Renewer {
         let identity = match &self.identity {
             Some(known) => known,
             None => {
-                let found = current_call::identify(authority, &self.credentials).await?;
+                let found = current_call::identify(&authority, &self.credentials).await?;
                 self.identity.insert(found.ok_or(Error::UserEmpty)?)
             }
         };
@@ -150,7 +150,8 @@ async fn may_see(
     ids: &[LeaseId],
 ) -> rusd_base::error::Result<Option<u64>> {
     let Some(authority) = edge.authority() else { return Ok(None) };
-    let identity = current_call::identify(authority, credentials).await?.ok_or(Error::UserEmpty)?;
+    let identity =
+        current_call::identify(&authority, credentials).await?.ok_or(Error::UserEmpty)?;
     let state = authority.view.state();
     let caller = identity.caller();
     if state.permit_admin(&caller).is_err() {

@@ -42,8 +42,8 @@ impl rpc::maintenance_server::Maintenance for Service {
         let request = rpc::InternalRaftRequest { alarm: Some(request), ..Default::default() };
         match self.0.propose_as(&credentials, request).await? {
             Reply::Alarm(mut response) => {
-                if lists_no_space && let Some(core) = self.0.node.core() {
-                    core.shared.disk().add_alarms(&mut response.alarms);
+                if lists_no_space {
+                    self.0.node.state().disk.status().add_alarms(&mut response.alarms);
                 }
                 self.0.fill(&mut response.header);
                 Ok(Response::new(response))
@@ -71,7 +71,7 @@ impl rpc::maintenance_server::Maintenance for Service {
             errors.push(Error::NoLeader.text().to_owned());
         }
         errors.extend(self.0.node.alarms().iter().map(alarm_text));
-        errors.extend(self.0.node.core().into_iter().flat_map(|core| core.shared.faults()));
+        errors.extend(self.0.node.state().faults());
         Ok(Response::new(rpc::StatusResponse {
             header: self.0.header(),
             version: release::name().to_owned(),
@@ -172,12 +172,12 @@ impl rpc::maintenance_server::Maintenance for Service {
         let (action, version) = (request.get_ref().action(), &request.get_ref().version);
         current_call::admin_target(|| format!("{} {version}", action.as_str_name()));
         self.0.require_admin(&who::calls(&request)).await?;
-        let core = self.0.node.core().ok_or_else(|| Status::from(Error::NotImplemented))?;
+        let downgrades = self.0.node.downgrades()?;
         let rpc::DowngradeRequest { action, version } = request.into_inner();
         let version = match DowngradeAction::try_from(action) {
-            Ok(DowngradeAction::Validate) => core.validate_downgrade(&version).await,
-            Ok(DowngradeAction::Enable) => core.enable_downgrade(&version).await,
-            Ok(DowngradeAction::Cancel) => core.cancel_downgrade().await,
+            Ok(DowngradeAction::Validate) => downgrades.validate_downgrade(&version).await,
+            Ok(DowngradeAction::Enable) => downgrades.enable_downgrade(&version).await,
+            Ok(DowngradeAction::Cancel) => downgrades.cancel_downgrade().await,
             Err(_) => return Err(Error::UnknownMethod.into()),
         };
         let version = version?;
@@ -189,7 +189,7 @@ impl rpc::maintenance_server::Maintenance for Service {
 
 impl Service {
     fn downgrade_info(&self) -> rpc::DowngradeInfo {
-        let target = self.0.node.core().and_then(|core| (*core.shared.downgrade()).clone());
+        let target = (*self.0.node.state().store.downgrade()).clone();
         let (enabled, target_version) = (target.is_some(), target.unwrap_or_default());
         rpc::DowngradeInfo { enabled, target_version }
     }

@@ -163,9 +163,6 @@ impl port::Calls for Services {
     }
 
     async fn redirects(&self) {
-        match self.0.edge.node.core() {
-            Some(core) => core.shared.lifecycle().wait_for(Lifecycle::redirects_clients).await,
-            None => std::future::pending().await,
-        }
+        self.0.edge.node.state().lifecycle.wait_for(Lifecycle::redirects_clients).await;
     }
 }

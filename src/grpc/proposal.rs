@@ -66,8 +66,8 @@ impl PendingWrite {
         entry: &rpc::InternalRaftRequest,
     ) -> Option<PendingWrite> {
         let call = current_call::get()?;
-        let (record, leases) = (call.record()?, node.core().map(|core| &core.leases));
-        let is_busy = node.core().is_some_and(|core| core.shared.inbox.is_busy());
+        let (record, leases) = (call.record()?, node.lease_reader());
+        let is_busy = node.is_busy();
         let Some(plan) = WritePlan::of(entry, reader, leases, record.is_audited(), is_busy) else {
             record.set_admin_target(|| admin_target(entry));
             return None;
@@ -87,8 +87,8 @@ impl PendingWrite {
 
     fn end(self, node: &NodeHandle, reply: &Result<Reply>) {
         let Some((record, plan)) = self.take_plan() else { return };
-        if let (Ok(Reply::LeaseGrant(grant)), Some(core)) = (reply, node.core()) {
-            record.activity().lease_granted(grant.id, &record.client(), &core.leases);
+        if let (Ok(Reply::LeaseGrant(grant)), Some(leases)) = (reply, node.lease_reader()) {
+            record.activity().lease_granted(grant.id, &record.client(), leases);
         }
         let outcome = plan.outcome(reply.as_ref().ok());
         match reply {

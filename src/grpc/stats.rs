@@ -51,13 +51,13 @@ impl stats_server::Stats for Service {
         let permit = self.reports.clone().acquire_owned().await;
 
         let limit = rows(&request, Section::Watchers).min(WATCHERS_MAX);
-        let watchers = match self.edge.node.core() {
-            Some(core) if limit > 0 => core.watch_hub.list(limit).await,
-            _ => Default::default(),
+        let watchers = match limit {
+            0 => Default::default(),
+            _ => self.edge.node.watchers(limit).await,
         };
         let edge = self.edge.clone();
         let report = threads::blocking(move || {
-            let (_permit, leases) = (permit, edge.node.core().map(|core| &core.leases));
+            let (_permit, leases) = (permit, edge.node.lease_reader());
             edge.options.activity.report(|section| rows(&request, section), leases)
         });
         let report = report.await.map_err(|error| Status::internal(error.to_string()))?;

@@ -22,14 +22,14 @@ impl Edge {
         if release::minor().checks_txn_ranges_everywhere || !apply::reads_at_revision(txn) {
             return Ok(());
         }
-        let Some(core) = self.node.core() else { return Ok(()) };
+        let Some(leases) = self.node.lease_reader() else { return Ok(()) };
         self.read_index().await?;
         if self.node.alarms().iter().any(|raised| raised.alarm() == rpc::AlarmType::Corrupt) {
             return Err(Error::Corrupt);
         }
         // The error would reveal the result of the compares.
         self.may_txn(credentials, txn).await?;
-        let (reader, leases, txn) = (self.reads.reader.clone(), core.leases.clone(), txn.clone());
+        let (reader, leases, txn) = (self.reads.reader.clone(), leases.clone(), txn.clone());
         let checked = threads::blocking(move || apply::precheck_txn(&reader, &leases, &txn));
         checked.await.unwrap_or(Err(Error::Stopped))
     }

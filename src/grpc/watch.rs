@@ -131,7 +131,7 @@ impl Session {
         progress_look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Session {
             credentials,
-            auth_changes: edge.node.core().map(|core| core.auth.changes()),
+            auth_changes: edge.node.auth().map(|auth| auth.changes()),
             denied: BTreeSet::new(),
             client: Client::default(),
             end: None,
@@ -305,7 +305,7 @@ impl Session {
     /// Whether the caller may make a watcher, by their token as it is now.
     async fn permit_anew(&self, style: &mut Style) -> rusd_base::error::Result<()> {
         let Some(authority) = self.edge.authority() else { return Ok(()) };
-        let identity = current_call::identify(authority, &self.credentials).await?;
+        let identity = current_call::identify(&authority, &self.credentials).await?;
         let caller = identity.as_ref().map_or(Caller::default(), Identity::caller);
         let state = authority.view.state();
         style.permit(&state, &caller)?;
@@ -343,7 +343,7 @@ impl Session {
             let predates_auth = style.owner.is_none();
             if predates_auth {
                 // Made while authentication was off.
-                let identity = current_call::identify(authority, &self.credentials).await;
+                let identity = current_call::identify(&authority, &self.credentials).await;
                 style.owner = identity.ok().flatten().map(|identity| identity.name);
             }
             let state = authority.view.state();

@@ -66,13 +66,13 @@ pub(crate) fn answer(reason: Option<String>) -> Response<Body> {
 }
 
 impl Health {
-    fn lifecycle(&self) -> Option<Lifecycle> {
-        self.node.core().map(|core| core.shared.lifecycle().get())
+    fn lifecycle(&self) -> Lifecycle {
+        self.node.state().lifecycle.get()
     }
 
     async fn read(&self, serializable: bool) -> Result<()> {
         // A restart would not help a member that waits for a store, so it counts as alive.
-        if serializable && self.lifecycle().is_some_and(|now| now.is(State::Repairing)) {
+        if serializable && self.lifecycle().is(State::Repairing) {
             return Ok(());
         }
         if !serializable {
@@ -87,9 +87,9 @@ impl Health {
     /// Reads the root of the v2 tree through the log (etcd v3.5.17 `etcdhttp/health.go`
     /// checkV2API).
     async fn read_v2(&self) -> std::result::Result<(), String> {
-        let Some(core) = self.node.core() else { return Ok(()) };
+        let Some(tree) = self.node.v2_tree() else { return Ok(()) };
         let request = Request { method: "QGET".to_owned(), ..Request::default() };
-        match tokio::time::timeout(V2_TIMEOUT, core.apply_to_tree(request)).await {
+        match tokio::time::timeout(V2_TIMEOUT, tree.apply_to_tree(request)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(Refusal::Member(error))) => Err(error.text().to_owned()),
             Ok(Err(Refusal::Tree(error))) => Err(error.to_string()),
@@ -112,7 +112,7 @@ impl Health {
             tracing::warn!(alarm = reason, "serving /health false due to an alarm");
             return Some(reason.to_owned());
         }
-        let faults = self.lifecycle().into_iter().flat_map(Lifecycle::faults);
+        let faults = self.lifecycle().faults();
         let (full, others): (Vec<_>, Vec<_>) =
             faults.partition(|state| *state == State::OutOfSpace);
         if !full.is_empty() && !excluded.iter().any(|name| name == AlarmType::Nospace.as_str_name())
@@ -162,7 +162,7 @@ impl Health {
             NON_LEARNER => Ok(()),
             LINEARIZABLE => {
                 let read = self.read(false).await.map_err(|error| error.text());
-                let unready = self.lifecycle().and_then(Lifecycle::unready);
+                let unready = self.lifecycle().unready();
                 unready.map_or(read, |state| Err(state.description())).map_err(str::to_owned)
             }
             _ => self.read(true).await.map_err(|error| error.text().to_owned()),

@@ -67,10 +67,7 @@ async fn promote(State(node): State<NodeHandle>, method: Method, Path(id): Path<
         let text = format!("member {id} not found in cluster");
         return Ok(signed(&node, failure(StatusCode::NOT_FOUND, &text)));
     };
-    let promoted = match node.core() {
-        Some(core) => core.promote_member(MemberId(number), None).await,
-        None => Err(Error::NotImplemented),
-    };
+    let promoted = async { node.cluster()?.promote_member(MemberId(number), None).await }.await;
     let answer = promoted.map(member_list).unwrap_or_else(|error| {
         tracing::warn!("member-id" = %MemberId(number), ?error, "failed to promote a member");
         let text = promotion_failure(error);
@@ -92,10 +89,7 @@ async fn promote(State(node): State<NodeHandle>, method: Method, Path(id): Path<
 /// (etcd v3.5.17 `etcdserver/server.go` downgradeEnabledHandler)
 async fn downgrade_enabled(State(node): State<NodeHandle>, method: Method) -> Answer {
     allow(&method, "GET")?;
-    let enabled = match node.core() {
-        Some(core) => core.is_downgrading().await,
-        None => Err(Error::NotImplemented),
-    };
+    let enabled = async { node.downgrades()?.is_downgrading().await }.await;
     let answer = match enabled {
         Ok(enabled) => typed(StatusCode::OK, "text/plain", enabled.to_string()),
         Err(error) => {

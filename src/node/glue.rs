@@ -1,7 +1,8 @@
 //! The small adapters between layers that do not know each other.
 
-use crate::actors::messages::{ToDiskKeeper, ToRaft};
-use crate::actors::published::Published;
+use crate::actors::disk_keeper::ToDiskKeeper;
+use crate::actors::raft::{RaftHandle, ToRaft};
+use crate::actors::shutdown::{ShutdownHandle, ShutdownReason};
 use crate::node::boot;
 use crate::node::join::Ask;
 use actix::Recipient;
@@ -13,8 +14,8 @@ use rusd_config::settings::V2Deprecation;
 use rusd_pb::raftpb::{Message, MessageType};
 use rusd_rafthttp::{self as rafthttp, RaftSink, StepError};
 use rusd_transport::tls::Connector;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -82,8 +83,8 @@ impl Ask for AskPeers {
 
 /// Messages from peers on their way to RaftActor.
 pub struct Sink {
-    shared: Arc<Published>,
-    raft: OnceLock<Recipient<ToRaft>>,
+    raft: RaftHandle,
+    shutdown: ShutdownHandle,
     disk_keeper: OnceLock<Recipient<ToDiskKeeper>>,
     v2_deprecation: V2Deprecation,
     /// Messages are dropped until the histories of the peers were compared.
@@ -91,10 +92,10 @@ pub struct Sink {
 }
 
 impl Sink {
-    /// Refuses messages until [`Sink::connect`].
-    pub fn new(shared: Arc<Published>, v2_deprecation: V2Deprecation) -> Sink {
-        let (raft, disk_keeper, is_open) = Default::default();
-        Sink { shared, raft, disk_keeper, v2_deprecation, is_open }
+    /// Drops messages until [`Sink::open`].
+    pub fn new(raft: RaftHandle, shutdown: ShutdownHandle, v2_deprecation: V2Deprecation) -> Sink {
+        let (disk_keeper, is_open) = Default::default();
+        Sink { raft, shutdown, disk_keeper, v2_deprecation, is_open }
     }
 
     /// From now on messages reach Raft.
@@ -116,12 +117,6 @@ impl Sink {
         let first = self.disk_keeper.set(keeper).is_ok();
         assert!(first, "DiskKeeper is connected once");
     }
-
-    /// From now on messages are taken.
-    pub fn connect(&self, raft: Recipient<ToRaft>) {
-        let first = self.raft.set(raft).is_ok();
-        assert!(first, "RaftActor is connected once");
-    }
 }
 
 impl RaftSink for Sink {
@@ -129,7 +124,6 @@ impl RaftSink for Sink {
         let refuse = |why| -> rafthttp::Stepping {
             Box::pin(std::future::ready(Err(StepError::Failed(why))))
         };
-        let Some(raft) = self.raft.get() else { return refuse("raft has not started".to_owned()) };
         let is_snapshot = message.msg_type() == MessageType::MsgSnapshot;
         if !self.is_open.load(Ordering::Acquire) {
             // The database of a snapshot is deleted only after a refusal.
@@ -142,7 +136,7 @@ impl RaftSink for Sink {
             return refuse(error);
         }
         let (done, answer) = oneshot::channel();
-        raft.do_send(ToRaft::Step { message, done });
+        self.raft.send(ToRaft::Step { message, done });
         Box::pin(async move {
             match answer.await {
                 Ok(Ok(())) => Ok(()),
@@ -156,31 +150,25 @@ impl RaftSink for Sink {
     }
 
     fn snapshot_status(&self, to: MemberId, delivered: bool) {
-        if let Some(raft) = self.raft.get() {
-            raft.do_send(ToRaft::SnapStatus { to, delivered });
-        }
+        self.raft.send(ToRaft::SnapStatus { to, delivered });
     }
 
     fn unreachable(&self, id: MemberId) {
-        if let Some(raft) = self.raft.get() {
-            raft.do_send(ToRaft::Unreachable(id));
-        }
+        self.raft.send(ToRaft::Unreachable(id));
     }
 
     fn refused(&self, id: MemberId) {
-        if self.shared.standing().leader == id
-            && let Some(raft) = self.raft.get()
-        {
-            raft.do_send(ToRaft::Refused(id));
+        if self.raft.state().raft.standing().leader == id {
+            self.raft.send(ToRaft::Refused(id));
         }
     }
 
     fn is_removed(&self, id: MemberId) -> bool {
-        self.shared.members().is_removed(id)
+        self.raft.state().store.members().is_removed(id)
     }
 
     fn is_known(&self, id: MemberId) -> bool {
-        self.shared.members().get(id).is_some()
+        self.raft.state().store.members().get(id).is_some()
     }
 
     fn snapshot_too_large(&self, bytes: u64) {
@@ -190,6 +178,6 @@ impl RaftSink for Sink {
     }
 
     fn removed_by_peer(&self, _peer: MemberId) {
-        self.shared.publish_removed();
+        self.shutdown.request(ShutdownReason::Removed);
     }
 }

@@ -34,6 +34,7 @@ pub use {
     rusd_tools::{gateway as tcpproxy, history},
 };
 
+use crate::actors::handle::Node as _;
 use crate::actors::rt;
 use crate::grpc::traces::Tracer;
 use crate::node::boot::Booted;
@@ -41,10 +42,11 @@ use crate::node::ending::Stop;
 use crate::node::start::Member;
 use futures_util::FutureExt as _;
 use rusd_base::threads;
-use rusd_cluster::lifecycle::{Event, Lifecycle};
+use rusd_cluster::lifecycle::Lifecycle;
 use rusd_config::settings::Config;
 use rusd_transport::tls::Connector;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -95,39 +97,38 @@ async fn member(config: Config, stop: &Stop) -> Result<(), String> {
 
     let core = &member.core.clone();
     let (stop_serving, stopping) = watch::channel(false);
-    tokio::spawn(peer_cas::follow(core.shared.clone(), connector.clone()));
+    tokio::spawn(peer_cas::follow(core.raft.state().clone(), connector.clone()));
     serve::peers(&tls, listeners.peer, &member, &stopping);
     let pages = serve::Pages::new(&config, &tls, core, &member.reads);
     serve::metrics(&tls, listeners.metrics, &pages, &stopping);
     member.join_peers().await;
-    publish::spawn_monitors(core, &config, &connector, &stopping);
-    let publish = publish::publish(core, &config, &connector);
-    let publish = publish.map(|()| core.shared.report(Event::Published));
-    let mut published = std::pin::pin!(publish.fuse());
+    let owes_version = Arc::new(AtomicBool::new(member.has_restored_version));
+    publish::spawn_monitors(core, &config, &connector, &owes_version, &stopping);
+    let publish = publish::publish(core, &config, &connector, &owes_version);
+    let publish = publish.map(|()| member.lifecycle.report_started());
+    let mut published = Box::pin(publish.fuse());
     tokio::select! {
         () = &mut published => {}
-        () = core.shared.lifecycle().wait_for(Lifecycle::serves_client_ports) => {}
-        () = serve::removed(&core.shared) => return Ok(()),
-        failure = core.shared.failure() => return Err(failure),
+        () = core.state().lifecycle.wait_for(Lifecycle::serves_client_ports) => {}
+        outcome = serve::shutdown(&member.shutdown) => return outcome,
     }
     let tracer = serve::clients(&config, &tls, listeners.clients, &member, &pages, stopping)?;
     stop.ready();
-    let mut removed = std::pin::pin!(serve::removed(&core.shared));
     let (is_member, outcome) = loop {
         tokio::select! {
             () = stop.asked() => break (true, Ok(())),
-            () = &mut removed => break (false, Ok(())),
-            failure = core.shared.failure() => break (true, Err(failure)),
+            outcome = serve::shutdown(&member.shutdown) => break (outcome.is_err(), outcome),
             () = &mut published => {}
         }
     };
     if let Err(error) = &outcome {
         tracing::error!(error, "stopping the member");
     }
-    core.shared.report(Event::Stop);
+    drop(published);
+    member.lifecycle.report_stopping();
     member.serving.send_replace(false);
     if is_member {
-        core.hand_over_before_stop().await;
+        core.cluster.transfer_before_stop().await;
     }
     let _ = stop_serving.send(true);
     pages.answered().await;

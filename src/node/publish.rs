@@ -1,9 +1,7 @@
 //! What a member does once raft runs: it tells the cluster its name and client URLs, and as leader
 //! it decides the cluster version.
 
-use crate::actors::core::Core;
-use crate::actors::handle::Node as _;
-use crate::actors::inbox::Ask;
+use crate::actors::handle::{Downgrades, LocalNode, Node as _};
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::error::Result;
 use rusd_base::ids::MemberId;
@@ -21,7 +19,7 @@ use rusd_state::apply::Reply;
 use rusd_transport::tls::Connector;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -42,14 +40,19 @@ const PEER_LOOKS: usize = 100;
 
 /// Publishes name and client URLs, however long it takes to find a leader. A new cluster of one
 /// then has its version, too: clients ask for it, and members join, as soon as they are served.
-pub async fn publish(core: &Core, config: &Config, connector: &Connector) {
+pub async fn publish(
+    core: &LocalNode,
+    config: &Config,
+    connector: &Connector,
+    owes_version: &AtomicBool,
+) {
     let urls: Vec<String> = config.advertise_client_urls.iter().map(ToString::to_string).collect();
     loop {
-        core.shared.lifecycle().wait_for(|now| now.rules().serves(CallKind::Replicated)).await;
+        core.state().lifecycle.wait_for(|now| now.rules().serves(CallKind::Replicated)).await;
         let announced = tokio::select! {
             announced = announce(core, &config.name, &urls) => announced,
             // It may have come within the snapshot, and would be waited for until its time is over.
-            () = core.shared.next_install() => continue,
+            () = core.state().store.next_install() => continue,
         };
         match announced {
             Ok(_) => break,
@@ -60,23 +63,23 @@ pub async fn publish(core: &Core, config: &Config, connector: &Connector) {
         }
     }
     tracing::info!(
-        "local-member-id" = %core.shared.member_id,
-        "cluster-id" = %core.shared.cluster_id,
+        "local-member-id" = %core.state().member_id,
+        "cluster-id" = %core.state().cluster_id,
         "published local member to cluster through raft"
     );
-    if core.cluster_version().is_none() && core.shared.leads_alone() {
-        decide_version(core, connector).await;
+    if core.cluster_version().is_none() && core.state().leads_alone() {
+        decide_version(core, connector, owes_version).await;
     }
 }
 
 /// Tells the cluster a member's name and client URLs.
-async fn announce(core: &Core, name: &str, urls: &[String]) -> Result<Reply> {
+async fn announce(core: &LocalNode, name: &str, urls: &[String]) -> Result<Reply> {
     if release::minor().has_v2 {
-        return core.propose_v2(publish_request(core.shared.member_id, name, urls)).await;
+        return core.raft.propose_v2(publish_request(core.state().member_id, name, urls)).await;
     }
     let attributes = Attributes { name: name.to_owned(), client_urls: urls.to_vec() };
     let set = ClusterMemberAttrSetRequest {
-        member_id: core.shared.member_id.0,
+        member_id: core.state().member_id.0,
         member_attributes: Some(attributes),
     };
     let request =
@@ -85,10 +88,10 @@ async fn announce(core: &Core, name: &str, urls: &[String]) -> Result<Reply> {
 }
 
 /// Gives the cluster this version.
-async fn set_version(core: &Core, version: Version) -> Result<Reply> {
+async fn set_version(core: &LocalNode, version: Version) -> Result<Reply> {
     let ver = version.to_string();
     if release::minor().has_v2 {
-        return core.propose_v2(version_request(&ver)).await;
+        return core.raft.propose_v2(version_request(&ver)).await;
     }
     let set = ClusterVersionSetRequest { ver };
     let request = rpc::InternalRaftRequest { cluster_version_set: Some(set), ..Default::default() };
@@ -97,13 +100,19 @@ async fn set_version(core: &Core, version: Version) -> Result<Reply> {
 
 /// Starts what looks at the others from now on, until the member stops.
 pub fn spawn_monitors(
-    core: &Arc<Core>,
+    core: &Arc<LocalNode>,
     config: &Config,
     connector: &Connector,
+    owes_version: &Arc<AtomicBool>,
     stopping: &watch::Receiver<bool>,
 ) {
     spawn_tick_advance(core.clone(), config);
-    tokio::spawn(monitor_version(core.clone(), connector.clone(), stopping.clone()));
+    tokio::spawn(monitor_version(
+        core.clone(),
+        connector.clone(),
+        owes_version.clone(),
+        stopping.clone(),
+    ));
     if config.auto_defrag {
         let quota = match config.quota_backend_bytes {
             0 => Some(rusd_state::apply::QUOTA_BYTES_DEFAULT),
@@ -112,7 +121,7 @@ pub fn spawn_monitors(
         let (core, mut stopping) = (core.clone(), stopping.clone());
         tokio::spawn(async move {
             tokio::select! {
-                () = core.defragmenter.run_automatically(&core.shared, quota) => {}
+                () = core.defragmenter.run_on_schedule(core.state(), quota) => {}
                 _ = stopping.wait_for(|is_stopping| *is_stopping) => {}
             }
         });
@@ -127,20 +136,20 @@ pub fn spawn_monitors(
 /// Skips most of the first election timeout once two peers are reachable, so that a cluster that
 /// starts as a whole has a leader sooner; a leader that is there makes itself heard within what is
 /// left (etcd v3.5.17 `server.go` adjustTicks).
-fn spawn_tick_advance(core: Arc<Core>, config: &Config) {
+fn spawn_tick_advance(core: Arc<LocalNode>, config: &Config) {
     let ticks = config.election_ticks().saturating_sub(TICKS_LEFT);
-    if !config.initial_election_tick_advance || core.shared.members().iter().count() < 3 {
+    if !config.initial_election_tick_advance || core.state().store.members().iter().count() < 3 {
         return;
     }
     tokio::spawn(async move {
         for _ in 0..PEER_LOOKS {
             tokio::time::sleep(PEER_LOOK_INTERVAL).await;
-            if core.shared.standing().leader.0 != 0 {
+            if core.state().raft.standing().leader.0 != 0 {
                 return;
             }
             if core.transport.active_peers() > 1 {
                 tracing::info!("forward-ticks" = ticks, "initialized peer connections");
-                let _ = core.shared.inbox.ask(Ask::Advance(ticks));
+                core.raft.advance_ticks(ticks);
                 return;
             }
         }
@@ -150,8 +159,9 @@ fn spawn_tick_advance(core: Arc<Core>, config: &Config) {
 /// Watches over the cluster version while this member leads, and for members beside which this one
 /// must not go by its rules.
 async fn monitor_version(
-    core: Arc<Core>,
+    core: Arc<LocalNode>,
     connector: Connector,
+    owes_version: Arc<AtomicBool>,
     mut stopping: watch::Receiver<bool>,
 ) {
     let (mut warned, mut look_at) = (BTreeSet::new(), SystemClock.now() + VERSION_INTERVAL);
@@ -166,16 +176,16 @@ async fn monitor_version(
                 let decided = core.cluster_version().as_deref().and_then(Version::parse);
                 pause = next_pause(pause, decided);
             }
-            () = core.shared.promotion() => {
+            () = core.state().store.promotion() => {
                 pause = VERSION_INTERVAL_FIRST;
                 // One that leads alone decides while it publishes itself.
-                if core.shared.leads_alone() {
+                if core.state().leads_alone() {
                     continue;
                 }
             }
             _ = stopping.changed() => return,
         }
-        decide_version(&core, &connector).await;
+        decide_version(&core, &connector, &owes_version).await;
     }
 }
 
@@ -187,10 +197,10 @@ fn next_pause(last: Duration, decided: Option<Version>) -> Duration {
 }
 
 /// Tells once of each member of a release that applies entries by other rules.
-async fn warn_of_other_rules(core: &Core, connector: &Connector, warned: &mut BTreeSet<u64>) {
-    let members = core.shared.members();
+async fn warn_of_other_rules(core: &LocalNode, connector: &Connector, warned: &mut BTreeSet<u64>) {
+    let members = core.state().store.members();
     warned.retain(|id| members.get(MemberId(*id)).is_some());
-    for member in members.iter().filter(|member| member.id != core.shared.member_id.0) {
+    for member in members.iter().filter(|member| member.id != core.state().member_id.0) {
         let Some((server, _)) = versions(member, connector).await else { continue };
         if !release::applies_like(&server) && warned.insert(member.id) {
             tracing::warn!(
@@ -205,21 +215,22 @@ async fn warn_of_other_rules(core: &Core, connector: &Connector, warned: &mut BT
     }
 }
 
-/// If this member leads, gives the cluster the version that it is to have, if another one.
-async fn decide_version(core: &Core, connector: &Connector) {
-    if !core.shared.standing().is_leader {
+/// If this member leads, gives the cluster the version that it is to have, if another one. With
+/// `owes_version` it is proposed in any case, since 3.5 learns it only from an entry.
+async fn decide_version(core: &LocalNode, connector: &Connector, owes_version: &AtomicBool) {
+    if !core.state().raft.standing().is_leader {
         return;
     }
     let version = |text: Option<&str>| text.and_then(Version::parse);
     let decided = version(core.cluster_version().as_deref());
     let lowest = lowest_version(core, connector).await;
-    let downgrade = version(core.shared.downgrade().as_deref());
-    let owed = decided.filter(|_| core.shared.owes_version_entry.load(Ordering::Relaxed));
+    let downgrade = version(core.state().store.downgrade().as_deref());
+    let owed = decided.filter(|_| owes_version.load(Ordering::Relaxed));
     let next = version::next(Rule::of_release(), decided, lowest, downgrade);
     let Some(wanted) = next.or(owed) else { return };
     match set_version(core, wanted).await {
         Ok(_) => {
-            core.shared.owes_version_entry.store(false, Ordering::Relaxed);
+            owes_version.store(false, Ordering::Relaxed);
             tracing::info!("cluster-version" = %wanted, "set the cluster version");
         }
         Err(error) => tracing::warn!(?error, "failed to update cluster version"),
@@ -227,10 +238,10 @@ async fn decide_version(core: &Core, connector: &Connector) {
 }
 
 /// The version of the oldest member, or `None` while one cannot be asked.
-async fn lowest_version(core: &Core, connector: &Connector) -> Option<Version> {
+async fn lowest_version(core: &LocalNode, connector: &Connector) -> Option<Version> {
     let mut lowest = Version::parse(release::name())?;
-    for member in core.shared.members().iter() {
-        if member.id == core.shared.member_id.0 {
+    for member in core.state().store.members().iter() {
+        if member.id == core.state().member_id.0 {
             continue;
         }
         let (server, _) = versions(member, connector).await?;
@@ -249,7 +260,7 @@ async fn versions(member: &Member, connector: &Connector) -> Option<(String, Str
 /// the cluster to have its version (etcd v3.5.17 `etcdserver/server.go` monitorDowngrade), or,
 /// since 3.6, have it themselves.
 async fn monitor_downgrade(
-    core: Arc<Core>,
+    core: Arc<LocalNode>,
     connector: Connector,
     interval: Duration,
     mut stopping: watch::Receiver<bool>,
@@ -259,24 +270,25 @@ async fn monitor_downgrade(
             () = tokio::time::sleep(interval) => {}
             _ = stopping.changed() => return,
         }
-        let target = core.shared.downgrade();
+        let target = core.state().store.downgrade();
         let Some(target) = target.as_deref() else { continue };
-        if !core.shared.standing().is_leader || !has_arrived(target, &core, &connector).await {
+        if !core.state().raft.standing().is_leader || !has_arrived(target, &core, &connector).await
+        {
             continue;
         }
         tracing::info!("cluster-version" = target, "{}", known::DOWNGRADED);
-        if let Err(error) = core.cancel_downgrade().await {
+        if let Err(error) = Downgrades(core.raft.clone()).cancel_downgrade().await {
             tracing::warn!(?error, "failed to cancel downgrade");
         }
     }
 }
 
-async fn has_arrived(target: &str, core: &Core, connector: &Connector) -> bool {
+async fn has_arrived(target: &str, core: &LocalNode, connector: &Connector) -> bool {
     let target = Version::parse(target);
     let arrived = |at: &str| Version::parse(at).is_some_and(|at| Some(at) == target);
     let own = (release::name().to_owned(), core.cluster_version().unwrap_or_default());
-    for member in core.shared.members().iter() {
-        let versions = match member.id == core.shared.member_id.0 {
+    for member in core.state().store.members().iter() {
+        let versions = match member.id == core.state().member_id.0 {
             true => Some(own.clone()),
             false => versions(member, connector).await,
         };

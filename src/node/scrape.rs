@@ -1,6 +1,6 @@
 //! Brings the values that others publish into the metrics, when somebody asks for the page.
 
-use crate::actors::published::Published;
+use crate::actors::node_state::NodeState;
 use parking_lot::Mutex;
 use prometheus::IntCounter;
 use rusd_base::ids::MemberId;
@@ -13,7 +13,7 @@ use rusd_transport::tls::TlsInfo;
 use std::sync::Arc;
 
 pub struct Scrape {
-    pub shared: Arc<Published>,
+    pub shared: Arc<NodeState>,
     pub reader: Reader,
     /// Of the kinds of ports that have any.
     pub tls: Vec<Arc<TlsInfo>>,
@@ -22,7 +22,7 @@ pub struct Scrape {
 }
 
 /// Values that stay as they are while the process runs.
-pub fn constants(config: &Config, shared: &Published) {
+pub fn constants(config: &Config, shared: &NodeState) {
     let metrics = metrics();
     metrics.server_version.with_label_values(&[release::name()]).set(1);
     metrics.server_id.with_label_values(&[&shared.member_id.to_string()]).set(1);
@@ -61,27 +61,27 @@ impl Scrape {
 
     fn raft(&self) {
         let metrics = metrics();
-        let standing = self.shared.standing();
+        let standing = self.shared.raft.standing();
         metrics.has_leader.set(i64::from(standing.leader.0 != 0));
         metrics.is_leader.set(i64::from(standing.is_leader));
         metrics.is_learner.set(i64::from(standing.is_learner));
-        raise(&metrics.leader_changes, self.shared.leader_changes());
-        if let Some(revision) = self.shared.auth_revision() {
+        raise(&metrics.leader_changes, self.shared.raft.leader_changes());
+        if let Some(revision) = self.shared.store.auth().map(|auth| auth.revision()) {
             metrics.auth_revision.set(signed(revision));
         }
         metrics.proposals_committed.set(signed(standing.committed));
-        metrics.proposals_applied.set(signed(self.shared.applied_index()));
+        metrics.proposals_applied.set(signed(self.shared.store.applied_index()));
         let own = self.shared.member_id.to_string();
         metrics.known_peers.reset();
-        for member in self.shared.members().iter() {
+        for member in self.shared.store.members().iter() {
             metrics.known_peers.with_label_values(&[&own, &member.id.to_string()]).set(1);
         }
         metrics.alarms.reset();
-        for alarm in self.shared.alarms().iter() {
+        for alarm in self.shared.store.alarms().iter() {
             let (id, kind) = (MemberId(alarm.member_id).to_string(), alarm.alarm().as_str_name());
             metrics.alarms.with_label_values(&[id.as_str(), kind]).set(1);
         }
-        if let Some(version) = self.shared.members().version() {
+        if let Some(version) = self.shared.store.members().version() {
             // etcd shows major and minor, and the version before no more.
             let short = version.rsplit_once('.').map_or(version, |(short, _)| short);
             metrics.cluster_version.reset();
@@ -110,7 +110,7 @@ impl Scrape {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::testing::published;
+    use crate::actors::node_state::Publishers;
     use rusd_mvcc::backend::MemBackend;
     use rusd_pb::etcdserverpb as rpc;
     use rusd_raft::driver::Standing;
@@ -122,14 +122,15 @@ mod tests {
             Machine::open(Arc::new(MemBackend::default()), Options::default()).unwrap();
         let put = Some(rpc::PutRequest { key: "k".into(), ..Default::default() });
         machine.apply(1, 1, &rpc::InternalRaftRequest { put, ..Default::default() });
-        let (shared, _outlet) = published();
-        shared.publish_applied(1, 1);
+        let Publishers { raft, store, .. } = Publishers::new(MemberId(1), Default::default());
+        let shared = raft.reader();
+        store.publish_applied(1, 1);
         for leader in [7, 0, 9] {
             let is_leader = leader == 7;
             let leader = MemberId(leader);
-            shared.publish_standing(Standing { leader, is_leader, ..Standing::default() });
+            raft.publish_standing(Standing { leader, is_leader, ..Standing::default() });
         }
-        assert_eq!(shared.leader_changes(), 2);
+        assert_eq!(shared.raft.leader_changes(), 2);
         let reader = machine.reader();
         let scrape = Scrape { tls: Vec::new(), shared, reader, turn: Mutex::default() };
         scrape.read();

@@ -1,8 +1,8 @@
 //! Listeners: what is served where, and the line that says so.
 
-use crate::actors::core::Core;
-use crate::actors::messages::{ToDiskKeeper, ToStore};
-use crate::actors::published::Published;
+use crate::actors::disk_keeper::ToDiskKeeper;
+use crate::actors::handle::LocalNode;
+use crate::actors::shutdown::{ShutdownHandle, ShutdownReason};
 use crate::gateway::{self, Gateway};
 use crate::grpc::port::Port;
 use crate::grpc::traces::{self, Tracer};
@@ -163,10 +163,9 @@ pub fn peers(
     stopping: &watch::Receiver<bool>,
 ) {
     let (core, reads) = (&member.core, member.reads.clone());
-    let (shared, store) = (core.shared.clone(), member.store.clone());
+    let (shared, store) = (core.raft.state().clone(), member.store.clone());
     let hash = Arc::new(move |rev| shared.require_store().and_then(|()| reads.hash_kv(rev)));
-    let stores =
-        stores::router(member.stores.clone(), move |asked| store.do_send(ToStore::Asked(asked)));
+    let stores = stores::router(member.stores.clone(), move |asked| store.answer_peer(asked));
     let keeper = member.disk_keeper.clone();
     let disks = disk_notice::router(core.transport.clone(), move |id, is_full| {
         let _ = keeper.try_send(ToDiskKeeper::Peer { id, is_full });
@@ -202,10 +201,10 @@ pub struct Pages {
 
 impl Pages {
     /// Pages about this member.
-    pub fn new(config: &Config, tls: &Tls, core: &Arc<Core>, reads: &Arc<Reads>) -> Pages {
-        scrape::constants(config, &core.shared);
+    pub fn new(config: &Config, tls: &Tls, core: &Arc<LocalNode>, reads: &Arc<Reads>) -> Pages {
+        scrape::constants(config, core.raft.state());
         let scrape = Scrape {
-            shared: core.shared.clone(),
+            shared: core.raft.state().clone(),
             reader: reads.reader.clone(),
             tls: tls.client.iter().chain(&tls.peer).cloned().collect(),
             turn: Mutex::default(),
@@ -215,7 +214,7 @@ impl Pages {
             node: core.clone(),
             before_metrics: Arc::new(move || scrape.read()),
             local_read: Arc::new(move || local.reader.range(&health_key()).map(|_| ())),
-            request_timeout: core.request_timeout(),
+            request_timeout: core.raft.request_timeout(),
             v2: false,
         };
         let cors = config.cors.iter().cloned().collect();
@@ -300,7 +299,7 @@ pub fn clients(
     stopping: watch::Receiver<bool>,
 ) -> Result<Option<Arc<Tracer>>, String> {
     let core = &member.core;
-    let ids = core.shared.clone();
+    let ids = core.raft.clone();
     let tracer = tracer(config);
     let options = GrpcOptions {
         max_request_bytes: config.max_request_bytes,
@@ -318,7 +317,7 @@ pub fn clients(
                 .has_gates
                 .then_some(config.experimental_warning_unary_request_duration),
         )),
-        lease_ids: Arc::new(move || ids.ids.next()),
+        lease_ids: Arc::new(move || ids.next_id()),
     };
     let services = grpc::Services::new(core.clone(), member.reads.clone(), options);
     let stop = Signal(stopping.clone());
@@ -328,9 +327,13 @@ pub fn clients(
     if v2 {
         tracing::warn!("--enable-v2 serves an API that etcd 3.6 does not have");
         let certificates = config.client_tls.client_cert_auth;
-        let api =
-            v2http::Api::new(core.clone(), member.admission.clone(), certificates, stop.clone())
-                .with_audit_log(member.activity.audit_log().cloned());
+        let api = v2http::Api::of_node(
+            core.clone(),
+            member.admission.clone(),
+            certificates,
+            stop.clone(),
+        )
+        .with_audit_log(member.activity.audit_log().cloned());
         routes = routes.merge(api.router());
     }
     // As in etcd, the debug level turns it on too.
@@ -394,11 +397,15 @@ fn watch_progress_interval(config: &Config) -> Duration {
     asked.max(WATCH_PROGRESS_INTERVAL_MIN)
 }
 
-/// Resolves when the cluster has removed this member, after the lines with which etcd ends then.
-pub async fn removed(shared: &Published) {
-    shared.wait_removed().await;
+/// Waits for a request to shut down. `Ok` if the cluster has removed this member, after the lines
+/// with which etcd ends then.
+pub async fn shutdown(requests: &ShutdownHandle) -> Result<(), String> {
+    if let ShutdownReason::Failed(error) = requests.requested().await {
+        return Err(error);
+    }
     tracing::warn!(error = known::REMOVED, "server error");
     tracing::warn!("data-dir used by this member must be removed");
+    Ok(())
 }
 
 #[cfg(test)]

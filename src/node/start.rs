@@ -1,22 +1,27 @@
 //! The stages of a start behind the recovery of a member's state (`boot.rs`): each takes what it
 //! needs, and gives back what those after it do.
 
-use crate::actors::auth::handle::AuthHandle;
-use crate::actors::auth::{AuthActor, Passwords, Proven, Provider};
-use crate::actors::checkpointer::{self, CheckpointerHandle, Trigger};
+use crate::actors::auth::messages::token_sink;
+use crate::actors::auth::{AuthActor, AuthClient, AuthDeps, Passwords, Proven, Provider};
+use crate::actors::checkpointer::{self, ActorHost, CheckpointerHandle, Trigger};
 use crate::actors::compactor::Compactor;
-use crate::actors::core::{self, Core};
-use crate::actors::corruption::{self, Checker, Corruption};
+use crate::actors::corruption::{self, Corruption, HashChecker};
 use crate::actors::defragment::Defragmenter;
-use crate::actors::disk_keeper::{DiskKeeper, DiskKeeperDeps, MemberFiles};
+use crate::actors::disk_keeper::{DiskKeeper, DiskKeeperLinks, MemberFiles, ToDiskKeeper};
+use crate::actors::handle::{ClusterAdmin, LeaderClient, Lessor, LocalNode, V2Tree};
 use crate::actors::history_guard::HistoryGuard;
-use crate::actors::inbox::{Inbox, Outlet};
-use crate::actors::lease_keeper::{self, LeaseKeeper};
-use crate::actors::messages::{ToDiskKeeper, ToLeaseKeeper, ToRaft, ToStore};
-use crate::actors::published::Published;
-use crate::actors::raft::{Parts, RaftActor};
+use crate::actors::ids::Ids;
+use crate::actors::lease_keeper::{self, LeaseHandle, LeaseKeeper};
+use crate::actors::mailbox::Mailbox;
+use crate::actors::node_state::{
+    NodeState, PublishedDisk, PublishedLifecycle, Publisher, Publishers,
+};
+use crate::actors::raft::{
+    RaftActor, RaftFiles, RaftHandle, RaftLinks, RaftTiming, RequestQueue, RetentionConfig, ToRaft,
+};
 use crate::actors::rt;
-use crate::actors::store::{self, StoreActor};
+use crate::actors::shutdown::{ShutdownHandle, ShutdownReason};
+use crate::actors::store::{self, StoreActor, StoreHandle, StoreLinks};
 use crate::actors::watch_hub::{WatchHandle, WatchHub};
 use crate::grpc::Reads;
 use crate::grpc::activity::{Activity, ActivityConfig};
@@ -45,7 +50,7 @@ use rusd_state::lease::renewals::Renewals;
 use rusd_storage::engine::Current;
 use rusd_storage::image::{Image, StoreImage};
 use rusd_storage::markers::{LostEntryMarker, Outvoted, UnverifiedMarker};
-use rusd_storage::wal::{Spare, Wal, WalReader};
+use rusd_storage::wal::Spare;
 use rusd_transport::tls::Connector;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -55,14 +60,17 @@ use tokio::sync::{oneshot, watch};
 
 /// A member whose actors run.
 pub struct Member {
-    pub core: Arc<Core>,
+    pub core: Arc<LocalNode>,
+    pub lifecycle: Publisher<PublishedLifecycle>,
+    pub shutdown: ShutdownHandle,
+    /// The cluster version came from a restored database, and is in no entry of the log.
+    pub has_restored_version: bool,
     pub reads: Arc<Reads>,
     pub admission: Arc<Admission>,
     pub activity: Arc<Activity>,
     /// What gRPC's health service says of the whole member.
     pub serving: Arc<watch::Sender<bool>>,
-    pub raft: Recipient<ToRaft>,
-    pub store: Recipient<ToStore>,
+    pub store: StoreHandle,
     pub disk_keeper: Recipient<ToDiskKeeper>,
     pub stores: Arc<Stores>,
     pub checkpointing: checkpointer::Running,
@@ -76,10 +84,11 @@ struct Base<'a> {
     config: &'a Config,
     connector: Connector,
     clock: Arc<dyn Clock>,
-    shared: Arc<Published>,
+    shared: Arc<NodeState>,
+    raft: RaftHandle,
+    shutdown: ShutdownHandle,
     reader: Reader,
     election_timeout: Duration,
-    tick_interval: Duration,
 }
 
 /// The issuer of tokens that the flags ask for.
@@ -114,17 +123,27 @@ pub async fn start(
     activity: Arc<Activity>,
     booted: Booted,
 ) -> Result<Member, String> {
-    let (shared, outlet) = publish(&booted);
+    let (publishers, (queue, requests)) = (publish(&booted), RequestQueue::new());
     let Booted { member, wal, log, state, dir, .. } = booted;
+    let (shared, clock): (_, Arc<dyn Clock>) = (publishers.store.reader(), Arc::new(SystemClock));
+    let timing = RaftTiming {
+        tick_interval: Duration::from_millis(config.heartbeat_interval_ms),
+        election_timeout: Duration::from_millis(config.election_timeout_ms),
+    };
+    let ids = Ids::new(member, clock.unix());
     let base = Base {
         config,
         connector,
-        clock: Arc::new(SystemClock),
+        raft: RaftHandle::new(queue, ids, shared.clone(), clock.clone(), timing),
+        clock,
         shared,
+        shutdown: ShutdownHandle::default(),
         reader: state.machine.reader(),
-        election_timeout: Duration::from_millis(config.election_timeout_ms),
-        tick_interval: Duration::from_millis(config.heartbeat_interval_ms),
+        election_timeout: timing.election_timeout,
     };
+    if state.cluster.members().is_removed(member) {
+        base.shutdown.request(ShutdownReason::Removed);
+    }
     let checker = base.checker();
     if config.experimental_initial_corrupt_check && booted.existed {
         let checked = checker.at_start().await;
@@ -149,7 +168,7 @@ pub async fn start(
     let derived = rt::named_thread("lease-keeper");
     let (leases, renewals) = (state.machine.lease_reader(), Arc::<Renewals>::default());
     let lease_keeper = base.lease_keeper(&derived, &leases, &renewals, activity.clone());
-    let auth = base.auth(&state.machine, provider.clone())?;
+    let auth = base.auth(&state.machine, provider)?;
     base.compactor(&derived);
     base.corruption(&derived, checker);
 
@@ -161,14 +180,8 @@ pub async fn start(
     if booted.newest_v2 > 0 {
         trigger.note_v2(base.clock.now());
     }
-    // What stands in the log before the snapshot was not read.
-    let outdated = booted.snapshot_index.max(booted.newest_v2).max(booted.newest_limited_change);
-    base.shared.publish_outdated(outdated);
-    let owes_entry = &base.shared.owes_version_entry;
-    owes_entry.store(booted.has_restored_version, std::sync::atomic::Ordering::Relaxed);
     if booted.version_fell_at > 0 {
         trigger.insist();
-        base.shared.version_fell(booted.version_fell_at);
     }
     let stores = Arc::new(Stores::new(transport.clone()));
     let (viewed, sender) = (engine.clone(), transport.clone());
@@ -184,78 +197,101 @@ pub async fn start(
     };
     let history = HistoryGuard::new(base.shared.clone(), wal.reader(), transport.clone());
     let history = Arc::new(history);
-    let (pace, store_shared) = (base.pace(), base.shared.clone());
+    let links = StoreLinks {
+        state: publishers.store,
+        raft: base.raft.clone(),
+        leases: lease_keeper.clone(),
+        tokens: token_sink(auth.actor.clone()),
+    };
+    let (pace, shutdown) = (base.pace(), base.shutdown.clone());
     let (guard, member_dir) = (history.clone(), dir.member());
-    let store = StoreActor::start_in_arbiter(&rt::named_thread("store"), move |_| {
-        StoreActor::new(state, store_shared, provider, pace, snapshots)
+    let store_actor = StoreActor::start_in_arbiter(&rt::named_thread("store"), move |_| {
+        StoreActor::recovered(state, links, shutdown, pace, snapshots)
             .guarding_history(guard, member_dir)
     });
-    let store = store.recipient();
+    let store = StoreHandle::new(store_actor.clone().recipient());
     let (admission, watch_hub) = base.admission_and_watch_hub(&store);
-    let parts = Parts {
-        outlet,
-        store: store.clone(),
-        lease_keeper: lease_keeper.clone(),
-        transport: transport.clone(),
-        checkpointer: checkpointer.clone(),
-        segments_kept: (config.max_wals > 0).then_some(config.max_wals),
-        snapshot_count: config.snapshot_count,
-        catchup_entries: config.snapshot_catchup_entries,
-        snap_dir: dir.snap(),
-        shared: base.shared.clone(),
-        clock: base.clock.clone(),
-        tick_interval: base.tick_interval,
-    };
+    let segments_kept = (config.max_wals > 0).then_some(config.max_wals);
     let files = MemberFiles {
         member_dir: dir.member(),
         wal: wal.trimmer(),
-        segments_kept: parts.segments_kept,
+        segments_kept,
         reader: base.reader.clone(),
     };
-    let disk_keeper = base.disk_keeper(dir.snap(), wal.spare(), &transport, files);
+    let disk_keeper = base.disk_keeper(publishers.disk, dir.snap(), wal.spare(), &transport, files);
     sink.connect_disk_keeper(disk_keeper.clone());
     let entries = wal.reader();
-    let recovered = (booted.snapshot_index, LostEntryMarker::of(dir.member()));
-    let raft = raft(&raft_thread, parts, (driver, wal), recovered, sink.clone()).await?;
-    let checkpointing = checkpointer::Parts {
+    let links = RaftLinks {
+        requests,
+        own: base.raft.clone(),
+        state: publishers.raft,
+        store: store.clone(),
+        leases: lease_keeper.clone(),
+    };
+    let files = RaftFiles {
+        wal,
+        wal_state: publishers.wal,
+        retention: RetentionConfig {
+            segments_kept,
+            snapshot_count: config.snapshot_count,
+            catchup_entries: config.snapshot_catchup_entries,
+            recovered_snapshot: booted.snapshot_index,
+        },
+        snap_dir: dir.snap(),
+        loss_marker: Some(LostEntryMarker::of(dir.member())),
+        checkpointer: checkpointer.clone(),
+    };
+    let ((attached, is_attached), peers) = (oneshot::channel(), transport.clone());
+    let raft_actor = RaftActor::start_in_arbiter(&raft_thread, move |ctx| {
+        // Before the actor starts, since that may already commit entries.
+        links.own.attach(ctx.address().recipient().into());
+        let _ = attached.send(());
+        RaftActor::recovered(driver, links, files, peers)
+    });
+    is_attached.await.map_err(|_| "RaftActor did not start".to_owned())?;
+    let files = rusd_storage::checkpointer::Store {
         checkpoint: booted.checkpoint,
         engine: engine.clone(),
         reader: base.reader.clone(),
         dir: dir.snap(),
         snaps_kept: config.max_snapshots,
-        raft: raft.clone(),
-        shared: base.shared.clone(),
-        clock: base.clock.clone(),
+    };
+    let host = ActorHost {
+        raft: Mailbox::from(raft_actor.recipient()),
+        state: publishers.checkpoint,
+        shutdown: base.shutdown.clone(),
     };
     let install = boot::installer(config, dir, entries, base.shared.clone());
-    let checkpointing = checkpointer::start(checkpointer.clone(), checkpointing, install)
-        .map_err(|error| format!("failed to start the checkpointer: {error}"))?;
+    let checkpointing =
+        checkpointer::spawn(checkpointer.clone(), files, host, base.clock.clone(), install)
+            .map_err(|error| format!("failed to start the checkpointer: {error}"))?;
 
     let serving = Arc::new(watch::Sender::new(true));
     let defragmenter = Defragmenter {
         engine: engine.clone(),
-        store: store.clone(),
+        store: store_actor.recipient(),
         reader: base.reader.clone(),
         serving: config.experimental_stop_grpc_service_on_defrag.then(|| serving.clone()),
         checkpointer,
         turn: Arc::default(),
     };
-    let core = Core {
-        shared: base.shared,
-        defragmenter,
-        tree: config.enable_v2.then(|| store.clone()),
-        lease_keeper,
+    let leader = LeaderClient { raft: base.raft.clone(), pool: Pool::new(base.connector) };
+    let core = LocalNode {
+        lessor: Lessor { keeper: lease_keeper, leases, renewals, leader: leader.clone() },
+        cluster: ClusterAdmin {
+            raft: base.raft.clone(),
+            shared: base.shared,
+            leader,
+            transport: transport.clone(),
+            strict_reconfig: config.strict_reconfig_check,
+            max_learners: config.max_learners,
+        },
+        tree: V2Tree { raft: base.raft.clone(), store: config.enable_v2.then(|| store.clone()) },
+        raft: base.raft,
         watch_hub,
-        leases,
-        renewals,
         auth,
-        leader: Pool::new(base.connector),
+        defragmenter,
         transport,
-        strict_reconfig: config.strict_reconfig_check,
-        max_learners: config.max_learners,
-        clock: base.clock,
-        election_timeout: base.election_timeout,
-        tick_interval: base.tick_interval,
     };
     let imaged = engine.clone();
     let image = Box::new(move || -> Result<Box<dyn Image>, String> {
@@ -270,7 +306,9 @@ pub async fn start(
         admission,
         activity,
         serving,
-        raft,
+        lifecycle: publishers.lifecycle,
+        shutdown: base.shutdown,
+        has_restored_version: booted.has_restored_version,
         store,
         disk_keeper,
         stores,
@@ -281,61 +319,30 @@ pub async fn start(
     })
 }
 
-/// What everybody may read from the beginning, and the inbox that RaftActor will look into.
-fn publish(booted: &Booted) -> (Arc<Published>, Outlet) {
-    let (machine, members) = (&booted.state.machine, booted.state.cluster.members());
-    let (inbox, outlet) = Inbox::new();
-    let shared = Arc::new(Published::new(
-        booted.member,
-        booted.cluster_id,
-        SystemClock.unix(),
-        booted.applied,
-        members.clone(),
-        machine.alarms(),
-        inbox,
-    ));
-    shared.publish_applied(booted.applied, booted.applied_term);
-    shared.publish_downgrade(machine.downgrade().map(str::to_owned));
-    shared.set_auth(machine.auth_reader());
-    shared.publish_given_up(machine.damage().map(|damage| damage.0.clone()));
-    if members.is_removed(booted.member) {
-        shared.publish_removed();
-    }
-    (shared, outlet)
-}
-
-/// Starts RaftActor. StoreActor and the sink hold its address before it does anything, since its
-/// start may already commit entries.
-async fn raft(
-    thread: &ArbiterHandle,
-    parts: Parts,
-    (driver, wal): (Driver<WalReader>, Wal),
-    (snapshot_index, marker): (u64, LostEntryMarker),
-    sink: Arc<Sink>,
-) -> Result<Recipient<ToRaft>, String> {
-    let (address, addressed) = oneshot::channel();
-    RaftActor::start_in_arbiter(thread, move |ctx| {
-        let raft = ctx.address().recipient();
-        let lease_keeper = parts.lease_keeper.clone();
-        parts.store.do_send(ToStore::Connect { raft: raft.clone(), lease_keeper });
-        parts.shared.inbox.connect(raft.clone());
-        sink.connect(raft.clone());
-        let _ = address.send(raft);
-        RaftActor::new(parts, driver, wal).recovered(snapshot_index, marker)
-    });
-    addressed.await.map_err(|_| "RaftActor did not start".to_owned())
+/// Publishes the recovered state, before any actor runs.
+fn publish(booted: &Booted) -> Publishers {
+    let publishers = Publishers::new(booted.member, booted.cluster_id);
+    let (machine, store) = (&booted.state.machine, &publishers.store);
+    store.publish_members(booted.state.cluster.members().clone());
+    store.publish_alarms(machine.alarms());
+    store.publish_downgrade(machine.downgrade().map(str::to_owned));
+    store.publish_auth(machine.auth_reader());
+    store.publish_loss(machine.damage().map(|damage| damage.0.clone()));
+    // The entries before the snapshot were not read, so any of them may be outdated.
+    let outdated = booted.snapshot_index.max(booted.newest_v2).max(booted.newest_limited_change);
+    store.publish_outdated(outdated);
+    store.publish_version_fell(booted.version_fell_at);
+    store.publish_applied(booted.applied, booted.applied_term);
+    publishers.wal.publish_synced(booted.applied, 0);
+    publishers
 }
 
 impl Base<'_> {
-    fn request_timeout(&self) -> Duration {
-        core::request_timeout(self.election_timeout)
-    }
-
-    fn checker(&self) -> Checker {
-        let (connector, wait) = (self.connector.clone(), self.request_timeout());
-        Checker {
+    fn checker(&self) -> HashChecker {
+        let (connector, wait) = (self.connector.clone(), self.raft.request_timeout());
+        HashChecker {
             reader: self.reader.clone(),
-            shared: self.shared.clone(),
+            raft: self.raft.clone(),
             ask_hash: corruption::over_the_peer_port(connector, self.shared.cluster_id, wait),
             request_timeout: wait,
         }
@@ -349,7 +356,8 @@ impl Base<'_> {
         remotes: &[Listed],
     ) -> (Transport, Arc<Sink>) {
         let config = self.config;
-        let sink = Arc::new(Sink::new(self.shared.clone(), config.v2_deprecation));
+        let sink =
+            Arc::new(Sink::new(self.raft.clone(), self.shutdown.clone(), config.v2_deprecation));
         let urls = &config.initial_advertise_peer_urls;
         let transport = rafthttp::Config {
             local: self.shared.member_id,
@@ -370,7 +378,7 @@ impl Base<'_> {
         for remote in remotes {
             transport.add_remote(MemberId(remote.id), &remote.peer_urls.join(","));
         }
-        for member in self.shared.members().iter() {
+        for member in self.shared.store.members().iter() {
             transport.change(PeerChange::Add(member.clone()));
         }
         (transport, sink)
@@ -382,24 +390,24 @@ impl Base<'_> {
         leases: &LeaseReader,
         renewals: &Arc<Renewals>,
         activity: Arc<Activity>,
-    ) -> Recipient<ToLeaseKeeper> {
+    ) -> LeaseHandle {
         let checkpoints = self.config.experimental_enable_lease_checkpoint;
         let terms = lease_keeper::Terms {
             extension: self.election_timeout,
             checkpoint_interval: checkpoints.then_some(lease_keeper::CHECKPOINT_INTERVAL),
         };
         let (leases, renewals) = (leases.clone(), renewals.clone());
-        let (shared, clock) = (self.shared.clone(), self.clock.clone());
+        let (raft, clock) = (self.raft.clone(), self.clock.clone());
         let listener = Arc::new(move |expired| activity.lease_expired(expired));
-        let keeper = rt::supervise(thread, clock.clone(), move || {
-            LeaseKeeper::new(&leases, terms, renewals.clone(), shared.clone(), clock.clone())
+        let keeper = rt::supervise(thread, clock, move || {
+            LeaseKeeper::resume(&leases, terms, renewals.clone(), raft.clone())
                 .with_listener(listener.clone())
         });
-        keeper.recipient()
+        LeaseHandle::new(keeper.recipient())
     }
 
     /// Starts AuthActor and its threads.
-    fn auth(&self, machine: &Machine, provider: Arc<Provider>) -> Result<AuthHandle, String> {
+    fn auth(&self, machine: &Machine, provider: Arc<Provider>) -> Result<AuthClient, String> {
         let config = self.config;
         let bcrypt_cost = password::cost(config.bcrypt_cost);
         if bcrypt_cost != config.bcrypt_cost {
@@ -415,7 +423,7 @@ impl Base<'_> {
         let actor = rt::supervise(&rt::named_thread("auth"), self.clock.clone(), move || {
             AuthActor::new(parts.0.clone(), passwords.clone(), parts.1.clone())
         });
-        Ok(AuthHandle {
+        Ok(AuthClient(Arc::new(AuthDeps {
             proven: Proven::new().map_err(|_| "the system has no random numbers".to_owned())?,
             view: machine.auth_reader(),
             leases: machine.lease_reader(),
@@ -425,8 +433,8 @@ impl Base<'_> {
             clock: self.clock.clone(),
             certificates: config.client_tls.client_cert_auth,
             bcrypt_cost,
-            patience: self.request_timeout(),
-        })
+            patience: self.raft.request_timeout(),
+        })))
     }
 
     /// With `--auto-compaction-retention`.
@@ -436,15 +444,15 @@ impl Base<'_> {
             AutoCompaction::Periodic(period) => Retention::Period(period),
             AutoCompaction::Revision(kept) => Retention::Revisions(kept),
         };
-        let (timeout, reader) = (self.request_timeout(), self.reader.clone());
-        let (shared, clock) = (self.shared.clone(), self.clock.clone());
+        let (timeout, reader) = (self.raft.request_timeout(), self.reader.clone());
+        let (raft, clock) = (self.raft.clone(), self.clock.clone());
         rt::supervise(thread, clock.clone(), move || {
-            Compactor::new(retention, timeout, reader.clone(), shared.clone(), clock.clone())
+            Compactor::begin(retention, timeout, reader.clone(), raft.clone(), clock.clone())
         });
     }
 
     /// With `--experimental-corrupt-check-time` or the check of compactions.
-    fn corruption(&self, thread: &ArbiterHandle, checker: Checker) {
+    fn corruption(&self, thread: &ArbiterHandle, checker: HashChecker) {
         let config = self.config;
         let intervals = corruption::Intervals {
             store: Some(config.experimental_corrupt_check_time).filter(|time| !time.is_zero()),
@@ -455,21 +463,24 @@ impl Base<'_> {
         if !intervals.are_none() {
             let runtime = Handle::current();
             rt::supervise(thread, self.clock.clone(), move || {
-                Corruption::new(checker.clone(), intervals, runtime.clone())
+                Corruption::with_checker(checker.clone(), intervals, runtime.clone())
             });
         }
     }
 
     fn disk_keeper(
         &self,
+        state: Publisher<PublishedDisk>,
         dir: PathBuf,
         spare: Arc<Spare>,
         transport: &Transport,
         files: MemberFiles,
     ) -> Recipient<ToDiskKeeper> {
-        let (shared, clock) = (self.shared.clone(), self.clock.clone());
-        let deps = DiskKeeperDeps { dir, spare, shared, transport: transport.clone(), clock };
-        let make = move || DiskKeeper::new(deps.clone()).with_files(files.clone());
+        let (shared, shutdown, clock) =
+            (Arc::new(state), self.shutdown.clone(), self.clock.clone());
+        let deps =
+            DiskKeeperLinks { dir, spare, shared, shutdown, transport: transport.clone(), clock };
+        let make = move || DiskKeeper::linked(deps.clone()).with_files(files.clone());
         rt::supervise(&rt::named_thread("disk-keeper"), self.clock.clone(), make).recipient()
     }
 
@@ -483,7 +494,7 @@ impl Base<'_> {
     }
 
     /// Starts the two together, since they share the pool for watch events and the pacer.
-    fn admission_and_watch_hub(&self, store: &Recipient<ToStore>) -> (Arc<Admission>, WatchHandle) {
+    fn admission_and_watch_hub(&self, store: &StoreHandle) -> (Arc<Admission>, WatchHandle) {
         let memory = memory_limit::Parts::of(self.config.memory_limit);
         let (pool, pacer) = (WatchPool::new(memory.events), Arc::<BulkPacer>::default());
         let shared = self.shared.clone();
@@ -498,7 +509,7 @@ impl Base<'_> {
         let of_hub = pool.clone();
         let hub = rt::supervise(&rt::named_thread("watch-hub"), self.clock.clone(), move || {
             let (pool, pacer) = (of_hub.clone(), pacer.clone());
-            WatchHub::new(reader.clone(), store.clone(), pool, pacer)
+            WatchHub::empty(reader.clone(), store.clone(), pool, pacer)
         });
         (admission, WatchHandle::new(hub, pool))
     }
@@ -517,10 +528,8 @@ impl Member {
     /// Ends raft and then the store, which makes sure that what is applied is in the engine.
     pub async fn stop_actors(&self) {
         let (done, finished) = oneshot::channel();
-        self.raft.do_send(ToRaft::Stop(done));
+        self.core.raft.send(ToRaft::Stop(done));
         let _ = finished.await;
-        let (done, finished) = oneshot::channel();
-        self.store.do_send(ToStore::Stop(done));
-        let _ = finished.await;
+        self.store.stop().await;
     }
 }

@@ -71,10 +71,10 @@ impl Api {
                 stream: request.stream,
                 since: request.since,
             };
-            if let Err(error) = self.node.shared.require_active() {
+            if let Err(error) = self.node.state().require_active() {
                 return failed(&Refusal::Member(error));
             }
-            return match self.node.watch_tree(watch).await {
+            return match self.node.tree.watch_tree(watch).await {
                 Ok(events) => self.watched(events, request.stream, ended),
                 Err(why) => failed(&why),
             };
@@ -110,8 +110,8 @@ impl Api {
     ) -> Result<Told<(Rendered, Permit)>, AdmissionError> {
         let (path, recursive) = (request.path.clone(), request.recursive);
         let image = match is_quorum {
-            true => self.node.tree_image().await,
-            false => self.node.open_tree(path.clone(), recursive).await,
+            true => self.node.tree.tree_image().await,
+            false => self.node.tree.open_tree(path.clone(), recursive).await,
         };
         let image = match image {
             Ok(image) => image,
@@ -129,7 +129,7 @@ impl Api {
 
         let rendered = if is_quorum {
             let request = rpc::Request { method: "QGET".to_owned(), ..request };
-            let event = self.node.apply_to_tree(request).await;
+            let event = self.node.tree.apply_to_tree(request).await;
             permit.read(move || Ok(render(event?, false))).await?
         } else {
             let ((image, path), now) = (subject, Time::of_day(SystemClock.unix()));
@@ -148,7 +148,7 @@ impl Api {
         let bytes = prost::Message::encoded_len(&request) as u64;
         let response = ReadCost { memory_bytes: bytes, ..ReadCost::default() };
         let permit = self.admission.admit_write(flow, bytes, response).await?;
-        let event = self.node.apply_to_tree(request).await;
+        let event = self.node.tree.apply_to_tree(request).await;
         Ok(event.map(|event| (render(event, brief), permit)))
     }
 
@@ -178,8 +178,8 @@ impl Api {
             Some((Ok::<_, Infallible>(Bytes::from(body)), stream.then_some(events)))
         });
         let stop = self.stopping.clone().given();
-        let shared = self.node.shared.clone();
-        let stale = async move { shared.lifecycle().stops_serving(CallKind::Replicated).await };
+        let shared = self.node.raft.state().clone();
+        let stale = async move { shared.lifecycle.stops_serving(CallKind::Replicated).await };
         let over = select(Box::pin(ended), select(Box::pin(stop), Box::pin(stale)));
         let bodies = Body::from_stream(bodies.take_until(over));
         let mut response = json_text(StatusCode::OK, bodies);

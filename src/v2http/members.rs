@@ -2,7 +2,7 @@
 
 use super::answer::{Failure, json};
 use super::{Api, Call};
-use crate::actors::handle::{Core, Node as _};
+use crate::actors::handle::{ClusterAdmin, Node as _};
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, Method, Request, Response, StatusCode};
@@ -128,15 +128,15 @@ impl Api {
     }
 
     /// Members are changed by nobody here while the v3 API has users: a call has none of them.
-    fn changeable(&self) -> Result<&Core, Failure> {
+    fn changeable(&self) -> Result<&ClusterAdmin, Failure> {
         if self.node.auth.view.is_enabled() {
             return Err(Error::UserEmpty.into());
         }
-        Ok(&self.node)
+        Ok(&self.node.cluster)
     }
 
     fn has_removed(&self, id: MemberId) -> bool {
-        self.node.shared.members().is_removed(id)
+        self.node.state().store.members().is_removed(id)
     }
 }
 

@@ -13,7 +13,7 @@ mod members;
 mod request;
 mod stats;
 
-use crate::actors::handle::{Core, Node as _};
+use crate::actors::handle::{LocalNode, Node as _};
 use crate::grpc::admission::Admission;
 use crate::http::paths::detour;
 use audit::AuditedRequest;
@@ -42,7 +42,7 @@ const MEMBERS: &[u8] = b"/v2/members";
 const AUTH: &[u8] = b"/v2/auth/";
 
 pub struct Api {
-    node: Arc<Core>,
+    node: Arc<LocalNode>,
     admission: Arc<Admission>,
     start: Instant,
     /// Whether the name in a client's certificate is a user.
@@ -91,8 +91,8 @@ impl Call {
 
 impl Api {
     /// The API of `node`, until it is `stopping`; `certificates` is `--client-cert-auth`.
-    pub fn new(
-        node: Arc<Core>,
+    pub(crate) fn of_node(
+        node: Arc<LocalNode>,
         admission: Arc<Admission>,
         certificates: bool,
         stopping: Signal,

@@ -28,7 +28,7 @@ fn rates(direction: &str, rate: Rate) -> String {
 
 impl Api {
     pub(super) async fn store_stats(&self) -> Response<Body> {
-        match self.node.tree_stats().await {
+        match self.node.tree.tree_stats().await {
             Ok(stats) => json_text(StatusCode::OK, gojson::text(&stats)),
             Err(refusal) => Failure::from(refusal).response(),
         }
@@ -41,7 +41,7 @@ impl Api {
         let name = gojson::text(&name.collect::<String>());
         let now = SystemClock.now();
         let (start, _) = since(now.saturating_duration_since(self.start));
-        let leads = self.node.shared.leader_changed_at().unwrap_or(self.start);
+        let leads = self.node.state().raft.leader_changed_at().unwrap_or(self.start);
         let (leads_since, uptime) = since(now.saturating_duration_since(leads));
         let state = if leader == own { "StateLeader" } else { "StateFollower" };
         let leader = if leader.0 == 0 { String::new() } else { leader.to_string() };

@@ -8,12 +8,25 @@ use std::path::{Path, PathBuf};
 
 /// The modules of a crate, from the top. An import may only point further down.
 const LAYERS: &[(&str, &[&str])] = &[
-    ("src/", &["reexports", "node", "grpcproxy", "gateway", "v2http", "grpc", "http", "actors"]),
+    (
+        "src/",
+        &[
+            "reexports",
+            "deprecated",
+            "node",
+            "grpcproxy",
+            "gateway",
+            "v2http",
+            "grpc",
+            "http",
+            "actors",
+        ],
+    ),
     ("crates/state/src/", &["replica", "apply", "auth", "lease"]),
 ];
 /// Libraries, and the only places that may name them. The list guards the manifests as well.
 const CRATES: &[(&str, &[&str])] = &[
-    ("actix", &["src/actors/", "src/node/"]),
+    ("actix", &["src/actors/", "src/deprecated/", "src/node/"]),
     ("actix_rt", &["src/actors/", "src/node/"]),
     ("object_store", &["crates/history/src/target/"]),
     ("fjall", &["crates/storage/src/engine/"]),
@@ -284,7 +297,11 @@ fn imports_point_down() {
                 wrong.push(format!("{name}: no layer of this name"));
             }
             seen.insert(from);
-            for used in uses(code) {
+            // Only re-exports and `Node` may name the wrappers.
+            let code = code.replace("pub use crate::deprecated", "");
+            let is_exempt =
+                |used: &String| used == "deprecated" && name.ends_with("handle/node.rs");
+            for used in uses(&code).into_iter().filter(|used| !is_exempt(used)) {
                 match rank(&used) {
                     None => wrong.push(format!("{name}: import {used} from its own crate")),
                     above if above < rank(from) => {

@@ -30,16 +30,18 @@ struct Address {
     idle: Mutex<Vec<(Instant, Connection)>>,
 }
 
+/// Clones share the connections.
+#[derive(Clone)]
 pub struct Pool {
     connector: Connector,
     /// By URL: those that are in use, or were lately.
-    addresses: Mutex<HashMap<String, Arc<Address>>>,
+    addresses: Arc<Mutex<HashMap<String, Arc<Address>>>>,
 }
 
 impl Pool {
     /// Without connections yet.
     pub fn new(connector: Connector) -> Pool {
-        Pool { connector, addresses: Mutex::default() }
+        Pool { connector, addresses: Arc::default() }
     }
 
     fn address(&self, url: &Url) -> Arc<Address> {

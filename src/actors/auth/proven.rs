@@ -8,6 +8,7 @@ use ring::hmac;
 use ring::rand::SystemRandom;
 use rusd_base::limits::PROVEN_MAX;
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How long a proof counts: as long as the token that a login gives (etcd v3.5.17
@@ -16,10 +17,12 @@ const PROVEN_FOR: Duration = Duration::from_secs(300);
 
 type Digest = [u8; 32];
 
+/// Clones share the cache.
+#[derive(Clone)]
 pub struct Proven {
     key: hmac::Key,
     /// When each was proven. Held to look one up or to put one in.
-    proofs: Mutex<HashMap<Digest, Instant>>,
+    proofs: Arc<Mutex<HashMap<Digest, Instant>>>,
 }
 
 /// A password beside the stored hash that it may belong to. Another hash, or the same password of
@@ -30,7 +33,7 @@ impl Proven {
     /// With a key of its own; the system may have no random numbers.
     pub fn new() -> Result<Proven, ring::error::Unspecified> {
         let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new())?;
-        Ok(Proven { key, proofs: Mutex::default() })
+        Ok(Proven { key, proofs: Arc::default() })
     }
 
     pub fn question(&self, password: &str, hash: &[u8]) -> Question {

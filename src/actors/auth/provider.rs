@@ -43,7 +43,7 @@ impl Provider {
         }
     }
 
-    /// StoreActor only: what an entry did, before its answer leaves.
+    /// AuthActor only: what an entry did.
     pub fn change(&self, change: TokenChange, now: Instant) {
         if let Provider::Simple(tokens) = self {
             tokens.change(change, now);

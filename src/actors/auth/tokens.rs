@@ -1,5 +1,5 @@
-//! Simple tokens: who holds which, and until when. StoreActor adds and voids them as it applies
-//! entries, before it answers; edges look them up and renew them; AuthActor removes what is over.
+//! Simple tokens: who holds which, and until when. AuthActor adds and removes them. Calls look them
+//! up, which renews them.
 
 use parking_lot::{Mutex, RwLock};
 use rusd_base::limits::TOKENS_MAX;
@@ -9,6 +9,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+use tokio::sync::Notify;
 
 /// Parts with a lock each, so that edges rarely meet.
 const SHARDS: usize = 16;
@@ -43,6 +44,9 @@ pub struct Tokens {
     shards: [RwLock<Shard>; SHARDS],
     /// Taken by changes only.
     holders: Mutex<HashMap<Arc<str>, Arc<Holder>>>,
+    /// Changes that were made, and the calls that wait for one.
+    changes: AtomicU64,
+    changed: Notify,
 }
 
 impl Tokens {
@@ -54,6 +58,8 @@ impl Tokens {
             hasher: RandomState::new(),
             shards: std::array::from_fn(|_| RwLock::default()),
             holders: Mutex::default(),
+            changes: AtomicU64::new(0),
+            changed: Notify::new(),
         }
     }
 
@@ -76,7 +82,7 @@ impl Tokens {
         Some(held.holder.name.clone())
     }
 
-    /// StoreActor only: what an entry did.
+    /// AuthActor only: what an entry did.
     pub fn change(&self, change: TokenChange, now: Instant) {
         match change {
             TokenChange::Assigned { user, token } => self.assign(&user, token, now),
@@ -89,6 +95,19 @@ impl Tokens {
                 for (_, holder) in self.holders.lock().drain() {
                     holder.void.store(true, Ordering::Release);
                 }
+            }
+        }
+        self.changes.fetch_add(1, Ordering::SeqCst);
+        self.changed.notify_waiters();
+    }
+
+    /// Waits until `count` changes were made.
+    pub(super) async fn wait_for_changes(&self, count: u64) {
+        let is_done = || self.changes.load(Ordering::SeqCst) >= count;
+        while !is_done() {
+            let changed = self.changed.notified();
+            if !is_done() {
+                changed.await;
             }
         }
     }
@@ -177,6 +196,18 @@ mod tests {
         assert_eq!(tokens.resolve("x.1", at(31)), None);
         tokens.sweep(at(31));
         assert_eq!((tokens.len(), tokens.holders.lock().len()), (0, 0));
+    }
+
+    #[test]
+    fn a_reader_waits_for_the_changes_that_were_sent() {
+        use futures_util::FutureExt as _;
+        let (now, tokens) = (Instant::now(), Tokens::new(TTL, Instant::now()));
+        let mut waiting = Box::pin(tokens.wait_for_changes(2));
+        for token in ["x.1", "x.2"] {
+            assert!((&mut waiting).now_or_never().is_none());
+            tokens.change(assigned("a", token), now);
+        }
+        assert!(waiting.now_or_never().is_some());
     }
 
     #[test]

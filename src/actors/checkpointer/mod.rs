@@ -5,18 +5,21 @@ mod trigger;
 pub use rusd_storage::checkpointer::{Fresh, Install, Replacement};
 pub use trigger::Trigger;
 
-use crate::actors::messages::{ToRaft, ToStore};
-use crate::actors::published::Published;
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::actors::{CheckpointerParts as Parts, start_checkpointer as start};
+
+use crate::actors::mailbox::Mailbox;
+use crate::actors::node_state::{PublishedCheckpoint, Publisher};
+use crate::actors::raft::ToRaft;
 use crate::actors::rt;
+use crate::actors::shutdown::{ShutdownHandle, ShutdownReason};
+use crate::actors::store::ToStore;
 use actix::Recipient;
 use rusd_base::clock::Clock;
-use rusd_mvcc::Reader;
 use rusd_state::replica::Point;
-use rusd_storage::checkpoint::Checkpoint;
 use rusd_storage::checkpointer::{Host, HostStatus, Inbox, Request, Store, Worker};
-use rusd_storage::engine::Current;
 use rusd_storage::wal::Released;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use tokio::sync::oneshot;
@@ -76,34 +79,22 @@ impl CheckpointerHandle {
     }
 }
 
-/// What the thread works with.
-pub struct Parts {
-    pub checkpoint: Checkpoint,
-    pub engine: Current,
-    pub reader: Reader,
-    /// `member/snap`.
-    pub dir: PathBuf,
-    /// Snapshot files that stay; 0: all.
-    pub snaps_kept: usize,
-    pub raft: Recipient<ToRaft>,
-    pub shared: Arc<Published>,
-    pub clock: Arc<dyn Clock>,
-}
-
-struct ActorHost {
-    raft: Recipient<ToRaft>,
-    state: Arc<Published>,
+/// What the checkpointer's thread reads of the actors, and sends to them.
+pub(crate) struct ActorHost {
+    pub raft: Mailbox<ToRaft>,
+    pub state: Publisher<PublishedCheckpoint>,
+    pub shutdown: ShutdownHandle,
 }
 
 impl Host for ActorHost {
     fn status(&self) -> HostStatus {
         HostStatus {
-            log_bytes: self.state.log_bytes(),
+            log_bytes: self.state.wal.written_bytes(),
             lag_bytes: self.state.checkpoint_lag(),
-            durable_commit: self.state.commit_durable(),
-            compacted: self.state.compacted(),
+            durable_commit: self.state.wal.commit_durable(),
+            compacted: self.state.store.compacted(),
             has_store: self.state.require_store().is_ok(),
-            is_space_low: self.state.is_space_low(),
+            is_space_low: self.state.disk.is_space_low(),
             is_disk_full: self.state.is_disk_full(),
         }
     }
@@ -113,11 +104,11 @@ impl Host for ActorHost {
     }
 
     fn snapshot_saved(&self, Point { index, term, conf_state, .. }: Point) {
-        self.raft.do_send(ToRaft::SnapSaved { index, term, conf_state });
+        self.raft.send(ToRaft::SnapSaved { index, term, conf_state });
     }
 
     fn fail(&self, reason: String) {
-        self.state.fail(reason);
+        self.shutdown.request(ShutdownReason::Failed(reason));
     }
 }
 
@@ -136,16 +127,16 @@ impl Running {
     }
 }
 
-pub fn start(
+/// Starts the checkpointer's thread.
+pub(crate) fn spawn(
     handle: CheckpointerHandle,
-    parts: Parts,
+    store: Store,
+    host: ActorHost,
+    clock: Arc<dyn Clock>,
     mut install: Install,
 ) -> std::io::Result<Running> {
-    let Parts { checkpoint, engine, reader, dir, snaps_kept, raft, shared, clock } = parts;
-    let store = Store { checkpoint, engine, reader, dir, snaps_kept };
-    let host = Arc::new(ActorHost { raft, state: shared });
     let install: Install = Box::new(move |it| rt::or_abort("installer", || install(it)));
-    let worker = Worker::new(handle.0.clone(), host, clock, store, install)?;
+    let worker = Worker::new(handle.0.clone(), Arc::new(host), clock, store, install)?;
     let builder = std::thread::Builder::new().name("checkpointer".into());
     let thread = builder.spawn(move || rt::or_abort("checkpointer", || worker.run()))?;
     Ok(Running { handle, thread })

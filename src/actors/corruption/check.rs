@@ -1,8 +1,8 @@
 //! The looks themselves: whom to ask, what to log, when to raise the alarm. What the answers mean
 //! is `mvcc::corrupt`'s to say.
 
-use crate::actors::core::Answer;
-use crate::actors::published::Published;
+use crate::actors::handle::Answer;
+use crate::actors::raft::RaftHandle;
 use rusd_base::error::{Error, Result};
 use rusd_base::ids::{ClusterId, MemberId};
 use rusd_base::release;
@@ -31,9 +31,9 @@ pub fn over_the_peer_port(connector: Connector, cluster: ClusterId, wait: Durati
 
 /// What a look needs.
 #[derive(Clone)]
-pub struct Checker {
+pub struct HashChecker {
     pub reader: Reader,
-    pub shared: Arc<Published>,
+    pub raft: RaftHandle,
     pub ask_hash: AskHash,
     pub request_timeout: Duration,
 }
@@ -44,11 +44,11 @@ struct PeerAnswer {
     told: std::result::Result<PeerHash, HashError>,
 }
 
-impl Checker {
+impl HashChecker {
     /// Compares this member's store with everyone's before it serves; a difference is an error
     /// (etcd v3.5.17 `corrupt.go` InitialCheck).
     pub async fn at_start(&self) -> std::result::Result<(), String> {
-        let own_id = self.shared.member_id;
+        let own_id = self.raft.state().member_id;
         tracing::info!(
             "local-member-id" = %own_id,
             timeout = ?self.request_timeout,
@@ -102,7 +102,9 @@ impl Checker {
     pub async fn store(&self) -> Result<()> {
         let before = self.own_hash().await?;
         let asked = self.ask(before.revision).await;
-        tokio::time::timeout(self.request_timeout, self.shared.caught_up())
+        let caught_up =
+            async { self.raft.state().wait_applied(self.raft.read_index().await?).await };
+        tokio::time::timeout(self.request_timeout, caught_up)
             .await
             .unwrap_or(Err(Error::DeadlineExceeded))?;
         let after = self.own_hash().await?;
@@ -113,7 +115,7 @@ impl Checker {
             log_finding(finding, before, after);
         }
         if let Some(finding) = findings.first() {
-            self.raise(&[finding.blamed(self.shared.member_id)]);
+            self.raise(&[finding.blamed(self.raft.state().member_id)]);
         }
         tracing::info!("number-of-peers-checked" = told.len(), "finished peer corruption check");
         Ok(())
@@ -124,7 +126,7 @@ impl Checker {
     /// (etcd v3.5.17 `corrupt.go` CompactHashCheck).
     pub async fn compactions(&self, checked: i64) -> i64 {
         tracing::info!(
-            "local-member-id" = %self.shared.member_id,
+            "local-member-id" = %self.raft.state().member_id,
             timeout = ?self.request_timeout,
             "starting compact hash check"
         );
@@ -146,7 +148,7 @@ impl Checker {
                 );
             }
             if let Some((id, differing)) = compared.differs {
-                self.raise(&corrupt::minority(self.shared.member_id, own, &told));
+                self.raise(&corrupt::minority(self.raft.state().member_id, own, &told));
                 tracing::error!(
                     revision = own.revision,
                     "leader-compact-revision" = own.compact_revision,
@@ -181,7 +183,7 @@ impl Checker {
 
     /// The hash of the whole store, made on a thread that may block.
     async fn own_hash(&self) -> Result<KvHash> {
-        self.shared.require_store()?;
+        self.raft.state().require_store()?;
         let reader = self.reader.clone();
         let hash = threads::blocking(move || reader.hash_kv(0));
         let (hash, revision, compact_revision) = hash.await.map_err(|_| Error::Stopped)??;
@@ -190,8 +192,8 @@ impl Checker {
 
     /// Asks all other members at once, each at its URLs in turn, and waits for all of them.
     async fn ask(&self, revision: i64) -> Vec<PeerAnswer> {
-        let own_id = self.shared.member_id;
-        let members = self.shared.members();
+        let own_id = self.raft.state().member_id;
+        let members = self.raft.state().store.members();
         let others = members.iter().filter(|member| member.id != own_id.0);
         let mut asking = Vec::new();
         for member in others.filter(|member| !member.peer_urls.is_empty()) {
@@ -231,14 +233,9 @@ impl Checker {
     fn raise(&self, blamed: &[MemberId]) {
         let named =
             Some(blamed).filter(|blamed| release::minor().names_the_corrupt && !blamed.is_empty());
-        for MemberId(member_id) in named.unwrap_or(&[MemberId(0)]) {
-            let alarm = rpc::AlarmRequest {
-                action: rpc::alarm_request::AlarmAction::Activate as i32,
-                member_id: *member_id,
-                alarm: rpc::AlarmType::Corrupt as i32,
-            };
-            let request = rpc::InternalRaftRequest { alarm: Some(alarm), ..Default::default() };
-            self.shared.propose_quietly(request);
+        for member in named.unwrap_or(&[MemberId(0)]) {
+            let raise = rpc::alarm_request::AlarmAction::Activate;
+            self.raft.submit_alarm(raise, *member, rpc::AlarmType::Corrupt);
         }
     }
 }

@@ -7,7 +7,11 @@ mod check;
 #[cfg(test)]
 mod tests;
 
-pub use check::{AskHash, Checker, over_the_peer_port};
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::actors::Checker;
+pub(crate) use check::HashChecker;
+pub use check::{AskHash, over_the_peer_port};
 
 use crate::actors::rt::{Handles, Life, Restartable};
 use actix::Message;
@@ -54,7 +58,7 @@ pub struct Ended {
 }
 
 pub struct Corruption {
-    checker: Checker,
+    checker: HashChecker,
     intervals: Intervals,
     /// Where the tasks run.
     runtime: Handle,
@@ -66,7 +70,11 @@ pub struct Corruption {
 
 impl Corruption {
     /// Knows nothing yet.
-    pub fn new(checker: Checker, intervals: Intervals, runtime: Handle) -> Corruption {
+    pub(crate) fn with_checker(
+        checker: HashChecker,
+        intervals: Intervals,
+        runtime: Handle,
+    ) -> Corruption {
         Corruption { checker, intervals, runtime, checked: 0, busy: Vec::new() }
     }
 
@@ -79,9 +87,9 @@ impl Corruption {
     fn look(&mut self, look: Look, life: &mut Life<'_, Self>) {
         failpoint::hit(failpoint::CORRUPTION_LOOK);
         self.arm(look, life);
-        let shared = &self.checker.shared;
+        let shared = self.checker.raft.state();
         if self.busy.contains(&look)
-            || !shared.standing().is_leader
+            || !shared.raft.standing().is_leader
             || shared.require_store().is_err()
         {
             return;
@@ -112,7 +120,7 @@ impl Restartable for Corruption {
     fn started(&mut self, life: &mut Life<'_, Self>) {
         if let Some(interval) = self.intervals.store {
             tracing::info!(
-                "local-member-id" = %self.checker.shared.member_id,
+                "local-member-id" = %self.checker.raft.state().member_id,
                 interval = ?interval,
                 "enabled corruption checking"
             );

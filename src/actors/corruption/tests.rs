@@ -1,11 +1,11 @@
 //! Looks at members whose stores are real and whose network is not.
 
 use super::*;
-use crate::actors::inbox::{Ask, Inbox, Outlet};
-use crate::actors::published::Published;
+use crate::actors::raft::messages::RaftRequest;
+use crate::actors::raft::queue::RequestReceiver;
+use crate::actors::testing::TestNode;
 use prost::Message as _;
 use rusd_base::error::Error;
-use rusd_base::ids::{ClusterId, MemberId};
 use rusd_cluster::members::Members;
 use rusd_mvcc::backend::MemBackend;
 use rusd_mvcc::corrupt::PeerHash;
@@ -74,8 +74,8 @@ fn url(id: u64) -> String {
 
 /// Member 1's view of a cluster.
 struct World {
-    checker: Checker,
-    outlet: Outlet,
+    checker: HashChecker,
+    outlet: RequestReceiver,
 }
 
 impl World {
@@ -93,16 +93,15 @@ impl World {
         for (id, store) in (2..).zip(others) {
             peers.insert(url(id), store.map(|store| store.machine.reader()));
         }
-        let (inbox, outlet) = Inbox::new();
-        let ids = (MemberId(1), ClusterId(2));
-        let shared = Published::new(ids.0, ids.1, Duration::ZERO, 0, members, Vec::new(), inbox);
-        let checker = Checker {
+        let node = TestNode::new(Arc::new(rusd_base::clock::SystemClock));
+        node.publishers.store.publish_members(members);
+        let checker = HashChecker {
             reader: own.machine.reader(),
-            shared: Arc::new(shared),
+            raft: node.raft,
             ask_hash: network(peers),
             request_timeout: Duration::from_secs(7),
         };
-        World { checker, outlet }
+        World { checker, outlet: node.requests }
     }
 
     /// Looks at the whole store; whether an alarm was raised.
@@ -123,8 +122,8 @@ impl World {
         let mut raised = false;
         while let Some(ask) = self.outlet.take() {
             match ask {
-                Ask::ReadIndex(reply) => reply.send(Ok(0)).unwrap(),
-                Ask::Propose(propose) => {
+                RaftRequest::ReadIndex(reply) => reply.send(Ok(0)).unwrap(),
+                RaftRequest::Propose(propose) => {
                     let request = rpc::InternalRaftRequest::decode(propose.data).unwrap();
                     let alarm = request.alarm.unwrap();
                     let told = (alarm.action, alarm.member_id, alarm.alarm);

@@ -6,9 +6,9 @@
 //! | WAL segments that wait for a checkpoint; the saved key index | The checkpointer |
 //! | Stores that a repair has made redundant | This module |
 //!
-//! Each owner acts while `Published::is_space_low`, which only this module decides.
+//! Each owner acts while `PublishedDisk::is_space_low`, which only this module decides.
 
-use crate::actors::published::Published;
+use crate::actors::node_state::{PublishedDisk, Publisher};
 use rusd_mvcc::Reader;
 use rusd_storage::wal::Trimmer;
 use rusd_storage::{quarantine, space};
@@ -56,13 +56,13 @@ impl Surplus {
         &mut self,
         now: Instant,
         (database_dir, snapshot_bytes): (&Path, u64),
-        shared: &Published,
+        shared: &Publisher<PublishedDisk>,
     ) -> bool {
         let MemberFiles { member_dir, wal, segments_kept, reader } = &self.files;
         let copy_bytes = reader.size_in_use_bytes().max(snapshot_bytes);
         let is_low = !space::affords_surplus(database_dir, copy_bytes)
             || !space::affords_surplus(wal.dir(), 0);
-        if is_low && !shared.is_space_low() {
+        if is_low && !shared.disk.is_space_low() {
             tracing::info!("disk space is low: keeping no more files than etcd would");
         }
         shared.publish_space_low(is_low);

@@ -1,11 +1,28 @@
-//! What the edges hold: cheap clones that hide the actors' addresses.
+//! What the protocols may use of the actors: the [`Node`] trait, and the types in its methods.
 
 pub mod auth;
+mod cluster;
+mod downgrade;
+mod leader;
 pub mod lease;
+mod lessor;
+mod local_node;
+mod node;
 mod response_pacer;
 pub mod tree;
+mod v2_tree;
 pub mod watch;
 
-pub use crate::actors::auth::handle::AuthHandle;
-pub use crate::actors::core::{Answer, Core, Node, NodeHandle, RaftStatus};
-pub use crate::actors::membership::promotion_failure;
+pub(crate) use crate::actors::auth::AuthClient;
+pub(crate) use crate::actors::node_state::NodeState;
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::{auth_handle::AuthHandle, core::Core};
+pub(crate) use cluster::ClusterAdmin;
+pub use cluster::promotion_failure;
+pub(crate) use downgrade::Downgrades;
+pub(crate) use leader::LeaderClient;
+pub(crate) use lessor::Lessor;
+pub(crate) use local_node::LocalNode;
+pub use node::{Answer, Node, NodeHandle, RaftStatus};
+pub(crate) use v2_tree::V2Tree;

@@ -5,10 +5,10 @@
 //!
 //! What a member does while its disk hangs is for its lifecycle to say (`cluster/lifecycle.rs`).
 
-use super::{RaftActor, Written};
-use crate::actors::published::Published;
+use super::messages::WalSynced;
+use crate::actors::mailbox::Mailbox;
+use crate::actors::node_state::{PublishedWal, Publisher};
 use crate::actors::rt;
-use actix::Addr;
 use parking_lot::{Condvar, Mutex};
 use rusd_base::clock::Clock;
 use rusd_base::limits::LOG_UNSAVED_BYTES_MAX;
@@ -37,13 +37,15 @@ enum Job {
         entries: Vec<Entry>,
     },
     Run(Run),
+    /// Goes back to RaftActor once everything before it is durable.
+    Report(WalSynced),
 }
 
 impl Job {
     fn bytes(&self) -> usize {
         match self {
             Job::Save { entries, .. } => entries.iter().map(|entry| entry.data.len()).sum(),
-            Job::Run(_) => 0,
+            Job::Run(_) | Job::Report(_) => 0,
         }
     }
 }
@@ -60,6 +62,8 @@ struct Queue {
 struct Writer {
     /// Held while the disk works.
     wal: Mutex<Wal>,
+    /// Written only under the lock of `wal`.
+    state: Publisher<PublishedWal>,
     /// Held to hand over work or to take it, never while the disk works.
     desk: Mutex<Queue>,
     work: Condvar,
@@ -75,19 +79,23 @@ pub(super) struct LogWriter {
 }
 
 impl LogWriter {
-    pub(super) fn new(wal: Wal, clock: Arc<dyn Clock>) -> LogWriter {
+    pub(super) fn new(
+        wal: Wal,
+        state: Publisher<PublishedWal>,
+        clock: Arc<dyn Clock>,
+    ) -> LogWriter {
         let spare = wal.spare();
         let (wal, desk) = (Mutex::new(wal), Mutex::default());
-        let writer = Writer { wal, desk, work: Condvar::new(), done: Condvar::new() };
+        let writer = Writer { wal, state, desk, work: Condvar::new(), done: Condvar::new() };
         LogWriter { writer: Arc::new(writer), spare, clock, thread: None }
     }
 
     /// Starts the thread; a failed write ends the member.
-    pub(super) fn start(&mut self, raft: Addr<RaftActor>, shared: Arc<Published>) {
+    pub(super) fn start(&mut self, raft: Mailbox<WalSynced>) {
         let (writer, clock) = (self.writer.clone(), self.clock.clone());
         let builder = std::thread::Builder::new().name("wal-writer".into());
         let thread = builder.spawn(move || {
-            rt::or_abort("WAL writer", || writer.run(&raft, &shared, &*clock));
+            rt::or_abort("WAL writer", || writer.run(&raft, &*clock));
         });
         match thread {
             Ok(thread) => self.thread = Some(thread),
@@ -100,7 +108,6 @@ impl LogWriter {
         &self,
         hard_state: Option<&HardState>,
         entries: &[Entry],
-        shared: &Published,
     ) -> Result<bool, WalError> {
         // Nobody else hands over work, so that nothing can come in between.
         if self.busy_since().is_some() {
@@ -108,11 +115,11 @@ impl LogWriter {
         }
         let mut wal = self.writer.wal.lock();
         wal.save(hard_state, entries, true)?;
-        shared.publish_log(wal.commit_durable(), wal.written_bytes());
+        self.writer.state.publish_synced(wal.commit_durable(), wal.written_bytes());
         Ok(true)
     }
 
-    /// Hands over what is to be saved; `Written::Saved` follows. Waits while too much is on its
+    /// Hands over what is to be saved; `WalSynced::Ready` follows. Waits while too much is on its
     /// way.
     pub(super) fn save(&self, number: u64, hard_state: Option<&HardState>, entries: &[Entry]) {
         let (hard_state, entries) = (hard_state.copied(), entries.to_vec());
@@ -122,6 +129,11 @@ impl LogWriter {
     /// Has something done to the log when everything before it is on disk.
     pub(super) fn run(&self, run: impl FnOnce(&mut Wal) -> Result<(), WalError> + Send + 'static) {
         self.push(Job::Run(Box::new(run)));
+    }
+
+    /// Has `event` delivered once everything before it is durable.
+    pub(super) fn report(&self, event: WalSynced) {
+        self.push(Job::Report(event));
     }
 
     pub(super) fn wait(&self, run: impl FnOnce(&mut Wal) -> Result<(), WalError> + Send + 'static) {
@@ -185,12 +197,13 @@ impl Drop for LogWriter {
 }
 
 impl Writer {
-    fn run(&self, raft: &Addr<RaftActor>, shared: &Published, clock: &dyn Clock) {
+    fn run(&self, raft: &Mailbox<WalSynced>, clock: &dyn Clock) {
         while let Some(jobs) = self.take(clock) {
             let bytes: usize = jobs.iter().map(Job::bytes).sum();
-            let saved = work(&mut self.wal.lock(), jobs, shared).unwrap_or_else(|error| {
-                rt::fatal(&format!("failed to write the WAL: {error}"));
-            });
+            let saved =
+                work(&mut self.wal.lock(), jobs, &self.state, raft).unwrap_or_else(|error| {
+                    rt::fatal(&format!("failed to write the WAL: {error}"));
+                });
             {
                 let mut desk = self.desk.lock();
                 desk.bytes -= bytes;
@@ -199,7 +212,7 @@ impl Writer {
             }
             // IMPORTANT: after the desk says so, since what waits for the disk looks there once
             // more when it is told.
-            raft.do_send(Written::Saved(saved));
+            raft.send(WalSynced::Ready(saved));
         }
     }
 
@@ -218,13 +231,18 @@ impl Writer {
 }
 
 /// The newest of raft's turns that was saved, 0 if none was.
-fn work(wal: &mut Wal, jobs: VecDeque<Job>, shared: &Published) -> Result<u64, WalError> {
+fn work(
+    wal: &mut Wal,
+    jobs: VecDeque<Job>,
+    state: &Publisher<PublishedWal>,
+    raft: &Mailbox<WalSynced>,
+) -> Result<u64, WalError> {
     let (mut saved, mut is_synced) = (0, true);
     let sync = |wal: &mut Wal, is_synced: &mut bool| {
         if !std::mem::replace(is_synced, true) {
             wal.sync()?;
         }
-        shared.publish_log(wal.commit_durable(), wal.written_bytes());
+        state.publish_synced(wal.commit_durable(), wal.written_bytes());
         Ok(())
     };
     for job in jobs {
@@ -236,6 +254,10 @@ fn work(wal: &mut Wal, jobs: VecDeque<Job>, shared: &Published) -> Result<u64, W
             Job::Run(run) => {
                 sync(wal, &mut is_synced)?;
                 run(wal)?;
+            }
+            Job::Report(event) => {
+                sync(wal, &mut is_synced)?;
+                raft.send(event);
             }
         }
     }

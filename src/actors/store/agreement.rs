@@ -7,7 +7,7 @@ use actix::{AsyncContext, Context, Handler, Message};
 use rusd_base::ids::MemberId;
 use rusd_mvcc::backend::BackendError;
 use rusd_obs::metrics::metrics;
-use rusd_pb::etcdserverpb::{self as rpc, AlarmType, alarm_request::AlarmAction};
+use rusd_pb::etcdserverpb::{AlarmType, alarm_request::AlarmAction};
 use rusd_rafthttp::stores::Asked;
 use rusd_state::replica::consistency_check::{Finding, Heard};
 use rusd_storage::image::StoreImage;
@@ -23,8 +23,8 @@ impl StoreActor {
         if self.verification.is_some() {
             return;
         }
-        for (id, wanted) in self.replica.questions() {
-            let Some(member) = self.replica.state.cluster.members().get(id).cloned() else {
+        for (id, wanted) in self.store.replica.questions() {
+            let Some(member) = self.store.replica.state.cluster.members().get(id).cloned() else {
                 continue;
             };
             let (stores, to) = (self.snapshots.stores.clone(), ctx.address());
@@ -34,7 +34,7 @@ impl StoreActor {
                 });
             }
         }
-        let agreement = self.replica.agreement();
+        let agreement = self.store.replica.agreement();
         metrics().store_agreed_index.set(agreement.agreed() as i64);
         metrics().store_disputed_index.set(agreement.disputed().unwrap_or(0) as i64);
     }
@@ -43,14 +43,14 @@ impl StoreActor {
     pub(super) fn answer(&mut self, asked: Asked) {
         match asked {
             Asked::Marks(wanted, reply) => match &self.verification {
-                None => drop(reply.send(self.replica.answer(wanted))),
+                None => drop(reply.send(self.store.replica.answer(wanted))),
                 // It only repeats its donor, so it does not count as a voter.
                 Some(verification) if verification.differs => drop(reply.send(Heard::Foreign)),
                 // Without a reply a dispute waits, as for a voter that is down.
                 Some(_) => {}
             },
             Asked::Store(index_min, reply) => {
-                let replica = &mut self.replica;
+                let replica = &mut self.store.replica;
                 let is_sound = replica.has_store()
                     && !replica.is_installing()
                     && replica.state.machine.flaw().is_none()
@@ -86,7 +86,7 @@ impl StoreActor {
                 tracing::warn!("the difference is left to etcd's periodic checks, which are on");
             }
             // A leader's snapshot is about to take its place.
-            Finding::Outvoted(..) if self.replica.is_installing() => {}
+            Finding::Outvoted(..) if self.store.replica.is_installing() => {}
             Finding::Outvoted(index, right) => {
                 let names: Vec<String> = right.iter().map(ToString::to_string).collect();
                 let names = names.join(", ");
@@ -96,19 +96,23 @@ impl StoreActor {
                 self.mark_store_wrong(&reason);
             }
             // A learner's store serves no quorum, and must not stop the cluster's writes.
-            Finding::NobodyRight(index) if self.shared.standing().is_learner => {
+            Finding::NobodyRight(index) if self.shared.raft.standing().is_learner => {
                 tracing::error!(index, "no majority of stores agrees; a learner raises no alarm");
             }
             Finding::NobodyRight(index) => {
-                if self.shared.alarms().iter().all(|raised| raised.alarm() != AlarmType::Corrupt) {
+                if self
+                    .shared
+                    .store
+                    .alarms()
+                    .iter()
+                    .all(|raised| raised.alarm() != AlarmType::Corrupt)
+                {
                     tracing::error!(
                         index,
                         "no majority of stores agrees: raising the CORRUPT alarm"
                     );
-                    let (action, alarm) = (AlarmAction::Activate as i32, AlarmType::Corrupt as i32);
-                    let alarm = Some(rpc::AlarmRequest { action, member_id: 0, alarm });
-                    let request = rpc::InternalRaftRequest { alarm, ..Default::default() };
-                    self.shared.propose_quietly(request);
+                    let raft = &self.store.links.raft;
+                    raft.submit_alarm(AlarmAction::Activate, MemberId(0), AlarmType::Corrupt);
                 }
             }
         }
@@ -121,7 +125,8 @@ impl Handler<Answered> for StoreActor {
     fn handle(&mut self, Answered(id, heard): Answered, ctx: &mut Self::Context) {
         rt::or_abort("StoreActor", || {
             self.asking.remove(&id);
-            let findings = heard.map(|heard| self.replica.hear(id, &heard)).unwrap_or_default();
+            let findings =
+                heard.map(|heard| self.store.replica.hear(id, &heard)).unwrap_or_default();
             findings.into_iter().for_each(|finding| self.found(finding, ctx));
         });
     }

@@ -44,7 +44,7 @@ pub(super) enum Compaction {
 impl StoreActor {
     /// A compaction that a stop interrupted goes on.
     pub(super) fn resume_compacting(&self, ctx: &mut Context<Self>) {
-        if let Some(revision) = self.replica.state.machine.compaction_pending() {
+        if let Some(revision) = self.store.replica.state.machine.compaction_pending() {
             tracing::info!("scheduled-compact-revision" = revision, "resume scheduled compaction");
         }
         ctx.notify(Compaction::Step);
@@ -57,7 +57,7 @@ impl StoreActor {
     /// Whether a compaction is to wait until the checkpointer has brought the saved index up to
     /// its revision, so that a restart stays fast.
     fn waits_for_index(&mut self) -> bool {
-        if !self.replica.state.machine.reader().needs_index_part_before_compaction() {
+        if !self.store.replica.state.machine.reader().needs_index_part_before_compaction() {
             self.index_awaited_since = None;
             return false;
         }
@@ -68,12 +68,12 @@ impl StoreActor {
     /// Has a thread look at the next rows. It drops on the way what the last step has cut off.
     fn compact_step(&mut self, ctx: &mut Context<Self>) {
         failpoint::hit(failpoint::COMPACT_STEP);
-        if !self.replica.has_store() {
+        if !self.store.replica.has_store() {
             return;
         }
         let (rows, _) = self.step_at_hand();
         let waits_for_index = self.waits_for_index();
-        let machine = &mut self.replica.state.machine;
+        let machine = &mut self.store.replica.state.machine;
         if waits_for_index || !machine.may_remove() {
             ctx.notify_later(Compaction::Step, FILE_LOOK_INTERVAL);
             return;
@@ -95,7 +95,7 @@ impl StoreActor {
 
     fn compacted(&mut self, begin: Instant, looked: Looked, ctx: &mut Context<Self>) {
         let revision = looked.revision();
-        let progress = match self.replica.state.machine.compacted(looked) {
+        let progress = match self.store.replica.state.machine.compacted(looked) {
             Ok(progress) => progress,
             Err(error) => {
                 return self.give_up(BackendError(format!("failed to compact: {}", error.0)), ctx);
@@ -110,7 +110,7 @@ impl StoreActor {
                 ctx.notify_later(Compaction::Step, pause);
             }
             CompactProgress::Done => {
-                drop_elsewhere(self.replica.state.machine.take_cut_off());
+                drop_elsewhere(self.store.replica.state.machine.take_cut_off());
                 self.log_hash(revision);
             }
             CompactProgress::Void => {}
@@ -121,7 +121,7 @@ impl StoreActor {
     /// A compaction has left a hash, unless it was interrupted
     /// (etcd v3.5.17 `mvcc/hash.go` Store).
     fn log_hash(&self, revision: i64) {
-        let hashes = self.replica.state.machine.reader().hashes();
+        let hashes = self.store.replica.state.machine.reader().hashes();
         if let Some(hash) = hashes.iter().find(|hash| hash.revision == revision) {
             tracing::info!(
                 hash = hash.hash,
@@ -133,7 +133,10 @@ impl StoreActor {
     }
 
     fn publish_compacted(&self) {
-        self.shared.publish_compacted(self.replica.state.machine.finished_compact_revision());
+        self.store
+            .links
+            .state
+            .publish_compacted(self.store.replica.state.machine.finished_compact_revision());
     }
 }
 

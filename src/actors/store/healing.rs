@@ -10,11 +10,10 @@ use super::StoreActor;
 use super::self_repair::{self, NotRepaired};
 use crate::actors::checkpointer::Replacement;
 use crate::actors::history_guard::HistoryGuard;
-use crate::actors::messages::ToLeaseKeeper;
 use crate::actors::rt;
 use actix::{Addr, AsyncContext, Context, Handler, Message};
 use rusd_base::ids::MemberId;
-use rusd_base::{pinned_path, threads};
+use rusd_base::threads;
 use rusd_cluster::advice;
 use rusd_cluster::members::Member;
 use rusd_cluster::space::Quorum;
@@ -67,6 +66,12 @@ pub(super) struct Healing {
 impl Healing {
     pub(super) fn is_under_way(&self) -> bool {
         self.since.is_some() || !matches!(self.stage, Stage::Idle)
+    }
+
+    /// The store was given up at `now`.
+    pub(super) fn begin(&mut self, now: Instant) {
+        // The file may have been changing during the last attempt.
+        (self.since, self.is_beyond_repair, self.retry_at) = (Some(now), false, None);
     }
 
     pub(super) fn take_only_from(&mut self, donors: Vec<MemberId>) {
@@ -127,36 +132,18 @@ async fn fetch(
 }
 
 impl StoreActor {
-    pub(super) fn others(&self) -> Vec<Member> {
-        let members = self.replica.state.cluster.members().iter();
-        members.filter(|member| member.id != self.shared.member_id.0).cloned().collect()
-    }
-
     pub(super) fn give_up(&mut self, reason: BackendError, ctx: &mut Context<Self>) {
-        if let Some(deed) = self.replica.give_up(reason) {
-            self.follow(deed, ctx);
-        }
-    }
-
-    pub(super) fn gave_up(&mut self, reason: String) {
-        let reason = pinned_path::resolve(&reason).into_owned();
-        if self.others().is_empty() && self.replica.state.machine.is_rebuildable() {
-            rt::fatal(&reason);
-        }
-        self.shared.publish_given_up(Some(reason.clone()));
-        tracing::error!(reason, "gave up the store: no client is served until another is here");
-        metrics().store_damaged.set(1);
-        // The file may have been changing during the last attempt.
-        (self.healing.since, self.healing.is_beyond_repair) = (Some(self.pace.clock.now()), false);
-        self.healing.retry_at = None;
+        let effect = self.store.replica.give_up(reason);
+        self.run_effects(effect, ctx);
     }
 
     /// Takes the next step, if the store needs one.
     pub(super) fn heal(&mut self, ctx: &mut Context<Self>) {
-        if let Some(failure) = self.replica.state.machine.failure() {
+        if let Some(failure) = self.store.replica.state.machine.failure() {
             self.give_up(failure, ctx);
         }
-        let is_damaged = !self.replica.has_store() || self.replica.state.machine.flaw().is_some();
+        let is_damaged =
+            !self.store.replica.has_store() || self.store.replica.state.machine.flaw().is_some();
         metrics().store_damaged.set(is_damaged.into());
         let now = self.pace.clock.now();
         if self.shared.is_disk_full() && self.healing.since.is_some() {
@@ -165,7 +152,7 @@ impl StoreActor {
         }
         let is_due = self.healing.retry_at.is_none_or(|at| now >= at);
         self.healing.stage = match std::mem::take(&mut self.healing.stage) {
-            stage if self.replica.is_installing() => stage,
+            stage if self.store.replica.is_installing() => stage,
             Stage::Idle if is_damaged && is_due => self.begin_fetching(ctx),
             Stage::Fetched(fetched) => self.exchange(fetched, ctx),
             stage => stage,
@@ -173,10 +160,10 @@ impl StoreActor {
     }
 
     fn begin_fetching(&self, ctx: &mut Context<Self>) -> Stage {
-        let (mut donors, right) = (self.others(), &self.healing.donors);
+        let (mut donors, right) = (self.store.others(), &self.healing.donors);
         donors.retain(|donor| right.is_empty() || right.contains(&MemberId(donor.id)));
         // The leader has the most to do.
-        let leader = self.shared.standing().leader;
+        let leader = self.shared.raft.standing().leader;
         donors.sort_by_key(|donor| donor.id == leader.0);
         // The log has all entries behind its newest snapshot.
         let index_min = self.snapshots.trigger.index().max(1);
@@ -193,7 +180,7 @@ impl StoreActor {
     fn begin_repairing(&mut self, no_store: NotFetched, ctx: &mut Context<Self>) {
         let is_wrong = !self.healing.donors.is_empty()
             || self.snapshots.outvoted.read().is_some()
-            || self.shared.given_up().is_some_and(|why| why.contains(OTHER_HISTORY));
+            || self.shared.store.loss_reason().is_some_and(|why| why.contains(OTHER_HISTORY));
         let is_due = !is_wrong
             && !self.healing.is_beyond_repair
             && !matches!(no_store, NotFetched::Failed(_));
@@ -201,7 +188,8 @@ impl StoreActor {
             return self.failed(&no_store);
         };
         // Stores that are compared must be equal, and a peer may yet have the lost values.
-        let fidelity = if self.others().is_empty() { Fidelity::Keys } else { Fidelity::Exact };
+        let fidelity =
+            if self.store.others().is_empty() { Fidelity::Keys } else { Fidelity::Exact };
         let (snap_dir, shared, to) = (member_dir.join("snap"), self.shared.clone(), ctx.address());
         let runtime = self.snapshots.stores.runtime().clone();
         self.healing.stage = Stage::Fetching;
@@ -220,12 +208,12 @@ impl StoreActor {
         // case, which may lack snapshots that were only asked for.
         let is_own = fetched.donor == self.shared.member_id;
         let index_min = if is_own { 0 } else { self.snapshots.trigger.index() };
-        if self.replica.has_store() || fetched.index < index_min {
+        if self.store.replica.has_store() || fetched.index < index_min {
             return Stage::Idle;
         }
         // IMPORTANT: the database file is never ahead of what the log durably commits.
-        if fetched.index <= self.shared.commit_durable()
-            && let Some(catch_up) = self.replica.exchange(fetched.index)
+        if fetched.index <= self.shared.wal.commit_durable()
+            && let Some(catch_up) = self.store.replica.exchange(fetched.index)
         {
             self.require_verification(fetched.donor);
             let replacement = Replacement::Store(Box::new(fetched.file), catch_up);
@@ -236,23 +224,23 @@ impl StoreActor {
     }
 
     pub(super) fn not_exchanged(&mut self, error: &str, ctx: &mut Context<Self>) {
-        if self.others().is_empty() {
+        if self.store.others().is_empty() {
             self.end_without_store(error);
         }
         self.healing.is_beyond_repair = true;
         self.failed(&NotFetched::Failed(error.to_owned()));
-        self.replica.not_exchanged().into_iter().for_each(|told| self.take(told, ctx));
+        self.store.replica.not_exchanged().into_iter().for_each(|told| self.apply(told, ctx));
     }
 
     fn failed(&mut self, error: &NotFetched) {
-        let is_alone = self.others().is_empty();
+        let is_alone = self.store.others().is_empty();
         let (now, healing) = (self.pace.clock.now(), &mut self.healing);
         healing.pause = (healing.pause * 2).clamp(RETRY_MIN, RETRY_MAX);
         healing.retry_at = Some(now + healing.pause);
         let waited =
             healing.since.map(|since| now - since.max(healing.offered_at.unwrap_or(since)));
-        let may_exit = self.replica.state.machine.is_rebuildable()
-            && self.shared.disk().quorum() != Quorum::NeedsMember;
+        let may_exit = self.store.replica.state.machine.is_rebuildable()
+            && self.shared.disk.status().quorum() != Quorum::NeedsMember;
         match (error, waited) {
             (NotFetched::Foreign, None) => return,
             (NotFetched::Foreign, Some(_)) if is_alone => self.end_without_store(NO_DONOR),
@@ -269,15 +257,15 @@ impl StoreActor {
     }
 
     fn end_without_store(&self, why: &str) -> ! {
-        let reason = self.shared.given_up().unwrap_or_default();
+        let reason = self.shared.store.loss_reason().unwrap_or_default();
         rt::fatal(&format!("{reason}; the store was not exchanged: {why}"))
     }
 
-    pub(super) fn healed(&mut self) {
+    pub(super) fn healed(&mut self, loss_reason: &str) {
         let now = self.pace.clock.now();
         let Healing { stage, since, is_same_history, .. } = std::mem::take(&mut self.healing);
         self.healing.stage = stage;
-        let has_own_writes = self.shared.given_up().is_some_and(|why| why.contains(OTHER_HISTORY));
+        let has_own_writes = loss_reason.contains(OTHER_HISTORY);
         if is_same_history
             && !has_own_writes
             && let Some((_, member_dir)) = &self.history
@@ -287,13 +275,9 @@ impl StoreActor {
         }
         // Snapshots that were wanted of the store before were dropped.
         self.snapshots.trigger.insist();
-        if let Some(term) = self.shared.promoted_term() {
-            self.tell_lease_keeper(ToLeaseKeeper::Promoted(term));
-        }
-        self.shared.publish_given_up(None);
         metrics().store_damaged.set(0);
         metrics().store_exchanges.inc();
-        let (index, took) = (self.shared.applied_index(), now - since.unwrap_or(now));
+        let (index, took) = (self.shared.store.applied_index(), now - since.unwrap_or(now));
         tracing::info!(index, ?took, "exchanged the store: clients are served again");
     }
 }
@@ -311,7 +295,7 @@ impl Handler<Fetch> for StoreActor {
             }
             Fetch::Compared(_, verdict) => self.healing.is_same_history = verdict == Verdict::Same,
             Fetch::Offered => {
-                if let Some(flaw) = self.replica.state.machine.flaw() {
+                if let Some(flaw) = self.store.replica.state.machine.flaw() {
                     self.give_up(flaw, ctx);
                 }
             }

@@ -2,8 +2,8 @@
 //! before its proposer is.
 
 use super::StoreActor;
+use super::messages::AskTree;
 use crate::actors::handle::tree::{Events, WATCHER_EVENTS_MAX};
-use crate::actors::messages::AskTree;
 use rusd_cluster::v2::{self, Event, Stats, Watch, Watchers};
 use rusd_obs::metrics::metrics;
 use std::sync::Arc;
@@ -18,18 +18,18 @@ impl StoreActor {
             AskTree::Open { recursive, path, reply } => {
                 let action = if recursive { "getRecursive" } else { "get" };
                 metrics().tree_reads.with_label_values(&[action]).inc();
-                let _ = reply.send(self.replica.state.cluster.tree_mut().open(&path));
+                let _ = reply.send(self.store.replica.state.cluster.tree_mut().open(&path));
             }
             AskTree::Watch { watch, reply } => {
                 let _ = reply.send(self.watch_tree(watch));
             }
             AskTree::Image(reply) => {
-                let _ = reply.send(self.replica.state.cluster.tree().image());
+                let _ = reply.send(self.store.replica.state.cluster.tree().image());
             }
             AskTree::Stats(reply) => {
                 self.forget_tree_watchers();
                 let watchers = self.tree_watchers.len() as u64;
-                let stats = self.replica.state.cluster.tree().stats();
+                let stats = self.store.replica.state.cluster.tree().stats();
                 let _ = reply.send(Stats { watchers, ..stats });
             }
         }
@@ -37,7 +37,7 @@ impl StoreActor {
 
     fn watch_tree(&mut self, mut watch: Watch) -> Result<Events, v2::Error> {
         metrics().tree_watch_requests.inc();
-        let tree = self.replica.state.cluster.tree_mut();
+        let tree = self.store.replica.state.cluster.tree_mut();
         let (sender, events) = mpsc::channel(WATCHER_EVENTS_MAX);
         let (index, known) = (tree.index(), tree.begin(&mut watch)?);
         if let Some(event) = known {
@@ -53,7 +53,7 @@ impl StoreActor {
     /// Brings what the last entries did to the tree into the metrics, which count from the start of
     /// the process on (etcd v3.5.17 `api/v2store/metrics.go`).
     pub(super) fn count_tree(&mut self) {
-        let now = self.replica.state.cluster.tree().stats();
+        let now = self.store.replica.state.cluster.tree().stats();
         let before = std::mem::replace(&mut self.tree_counted, now);
         if now == before {
             return;
@@ -78,7 +78,7 @@ impl StoreActor {
         if self.tree_watchers.is_empty() {
             return;
         }
-        for change in self.replica.state.cluster.tree_mut().take_changes() {
+        for change in self.store.replica.state.cluster.tree_mut().take_changes() {
             self.tree_watchers.tell(&change, |to, event| to.try_send(event.clone()).is_ok());
         }
         self.keep_tree_changes();
@@ -88,7 +88,7 @@ impl StoreActor {
     pub(super) fn keep_tree_changes(&mut self) {
         let watchers = i64::try_from(self.tree_watchers.len()).unwrap_or(i64::MAX);
         metrics().tree_watchers.set(watchers);
-        self.replica.state.cluster.tree_mut().keep_changes(!self.tree_watchers.is_empty());
+        self.store.replica.state.cluster.tree_mut().keep_changes(!self.tree_watchers.is_empty());
     }
 
     /// Forgets those whose clients have gone.

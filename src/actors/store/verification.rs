@@ -90,11 +90,13 @@ impl StoreActor {
         let Some(Verification { donor, copied_at, due: Some(due), .. }) = self.verification else {
             return;
         };
-        if self.pace.clock.now() < due || !self.replica.has_store() || self.replica.is_installing()
+        if self.pace.clock.now() < due
+            || !self.store.replica.has_store()
+            || self.store.replica.is_installing()
         {
             return;
         }
-        let mut voters = self.others();
+        let mut voters = self.store.others();
         voters.retain(|member| !member.is_learner && member.id != donor.0);
         if voters.is_empty() {
             // There is nobody whom the copy could outvote.
@@ -106,7 +108,7 @@ impl StoreActor {
             return;
         };
         verification.due = None;
-        let (reader, actor) = (self.replica.state.machine.reader(), ctx.address());
+        let (reader, actor) = (self.store.replica.state.machine.reader(), ctx.address());
         self.snapshots.stores.runtime().spawn(async move {
             let is_equal = compare_hash(reader, &stores, voters).await;
             actor.do_send(HashCompared { copied_at, is_equal });

@@ -6,16 +6,17 @@
 //! The table of watchers outlives a panic of the hub: the next life recovers it, and every stream
 //! goes on from what it was given.
 
+pub(crate) mod feed;
 mod list;
 #[cfg(test)]
 pub(crate) mod tests;
 
 pub use list::WatcherList;
 
-use crate::actors::feed::{Batch, Events, Fed, Feed};
+use self::feed::{Batch, Events, Fed, Feed};
 use crate::actors::handle::watch::{Ask, EVERY_WATCHER, Notice, Outlet, Request, Tell, Watching};
-use crate::actors::messages::ToStore;
 use crate::actors::rt::{self, Handles, Life, Restartable, Supervised};
+use crate::actors::store::StoreHandle;
 use actix::{Addr, Message, Recipient};
 use rusd_base::backpressure::WatchPool;
 use rusd_base::clock::{Clock as _, SystemClock};
@@ -88,7 +89,7 @@ impl WatchHandle {
 pub struct Table {
     watchers: Watchers,
     outlets: BTreeMap<StreamId, Outlet>,
-    /// Number of the newest [`ToStore::Watch`] sent.
+    /// Number of the newest [`StoreHandle::set_feed`] sent.
     epoch: u64,
 }
 
@@ -118,7 +119,7 @@ impl Table {
 pub struct WatchHub {
     table: Table,
     reader: Reader,
-    store: Recipient<ToStore>,
+    store: StoreHandle,
     pool: Arc<WatchPool>,
     pacer: Arc<BulkPacer>,
     /// Whether events are told, or about to be; `None` if only an earlier life knew.
@@ -130,9 +131,9 @@ pub type WatchHubAddr = Addr<Supervised<WatchHub>>;
 
 impl WatchHub {
     /// A hub without watchers.
-    pub fn new(
+    pub(crate) fn empty(
         reader: Reader,
-        store: Recipient<ToStore>,
+        store: StoreHandle,
         pool: Arc<WatchPool>,
         pacer: Arc<BulkPacer>,
     ) -> WatchHub {
@@ -153,7 +154,7 @@ impl WatchHub {
                 table.watchers.idle();
             }
             let hub = wanted.then(|| Feed::new(life.address().recipient()));
-            self.store.do_send(ToStore::Watch { epoch: table.epoch, hub });
+            self.store.set_feed(table.epoch, hub);
         }
         let compact_revision = self.reader.compact_revision();
         let ended = table.watchers.compacted(compact_revision);

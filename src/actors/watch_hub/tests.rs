@@ -3,9 +3,9 @@
 
 use super::*;
 use crate::actors::checkpointer::{CheckpointerHandle, Trigger};
-use crate::actors::messages::{ToStore, Waiter};
-use crate::actors::store::{Pace, SnapshotParts, StoreActor};
-use crate::actors::testing::{no_stores, published};
+use crate::actors::raft::Waiter;
+use crate::actors::store::{Pace, SnapshotParts, StoreActor, ToStore};
+use crate::actors::testing::{TestNode, no_stores};
 use actix::Actor as _;
 use actix_rt::Arbiter;
 use bytes::Bytes;
@@ -58,7 +58,7 @@ impl World {
     pub(crate) fn new() -> World {
         let machine = Machine::open(Arc::new(MemBackend::default()), Options::default()).unwrap();
         let reader = machine.reader();
-        let (shared, _) = published();
+        let links = TestNode::new(Arc::new(SystemClock)).into_store_links();
         let clock = Arc::new(SystemClock);
         let pace = Pace {
             compact_rows: 10,
@@ -67,7 +67,6 @@ impl World {
             clock: clock.clone(),
         };
         let store = StoreActor::start_in_arbiter(&Arbiter::new().handle(), move |_| {
-            let provider = Arc::new(crate::actors::auth::Provider::Nobody);
             let trigger = Trigger::new(CheckpointerHandle::default(), u64::MAX, 0);
             let view = Box::new(|| Err(BackendError("there is no engine".to_owned())));
             let send = Box::new(|_| panic!("nobody asked for a snapshot"));
@@ -81,12 +80,12 @@ impl World {
                 send,
             };
             let state = Agreed { machine, cluster: Cluster::default() };
-            StoreActor::new(state, shared, provider, pace, parts)
+            StoreActor::recovered(state, links, Default::default(), pace, parts)
         });
         let store = store.recipient();
-        let hub_store = store.clone();
+        let hub_store = StoreHandle::new(store.clone());
         let hub = rt::supervise(&Arbiter::new().handle(), clock, move || {
-            WatchHub::new(
+            WatchHub::empty(
                 reader.clone(),
                 hub_store.clone(),
                 WatchPool::new(usize::MAX),

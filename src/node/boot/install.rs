@@ -2,7 +2,7 @@
 
 use super::options;
 use crate::actors::checkpointer::{Fresh, Install, Replacement};
-use crate::actors::published::Published;
+use crate::actors::node_state::NodeState;
 use rusd_base::failpoint;
 use rusd_config::settings::Config;
 use rusd_state::apply::{Machine, Options};
@@ -21,7 +21,7 @@ use std::sync::Arc;
 struct Installer {
     dir: DataDir,
     log: WalReader,
-    shared: Arc<Published>,
+    shared: Arc<NodeState>,
     options: Options,
     /// The store that was given up is set aside: the files in its place may be those of an attempt
     /// that failed.
@@ -29,7 +29,7 @@ struct Installer {
 }
 
 /// For the member that runs in this directory, with this log.
-pub fn installer(config: &Config, dir: DataDir, log: WalReader, shared: Arc<Published>) -> Install {
+pub fn installer(config: &Config, dir: DataDir, log: WalReader, shared: Arc<NodeState>) -> Install {
     let mut installer = Installer { dir, log, shared, options: options(config), is_aside: false };
     Box::new(move |replacement| installer.install(replacement).map_err(|error| error.to_string()))
 }
@@ -61,7 +61,7 @@ impl Installer {
     /// To serve again counts for more than the look at what went wrong, unless the store may have
     /// writes that no other has.
     fn set_aside(&mut self) -> Result<()> {
-        if let Some(reason) = self.shared.given_up().filter(|_| !self.is_aside) {
+        if let Some(reason) = self.shared.store.loss_reason().filter(|_| !self.is_aside) {
             match quarantine::keep(&self.dir, &reason) {
                 Ok(path) => tracing::warn!(path = %path.display(), "set the old store aside"),
                 Err(error) if reason.contains(OTHER_HISTORY) => {

@@ -135,7 +135,7 @@ impl Users<'_> {
         let found = if sure {
             let path = format!("{ROOT_DIR}/{path}").into();
             let request = Request { method: "QGET".to_owned(), path, ..Request::default() };
-            self.api.node.apply_to_tree(request).await.map(|event| event.node.value.clone())
+            self.api.node.tree.apply_to_tree(request).await.map(|event| event.node.value.clone())
         } else {
             self.read(&path).await.map(|event| event.node.value)
         };
@@ -153,7 +153,7 @@ impl Users<'_> {
     }
 
     async fn read(&self, path: &str) -> Told<Event> {
-        self.api.node.read_tree(format!("{ROOT_DIR}/{path}").into()).await
+        self.api.node.tree.read_tree(format!("{ROOT_DIR}/{path}").into()).await
     }
 
     /// Names of users or roles, in order; none if there never was one.
@@ -185,6 +185,7 @@ impl Users<'_> {
         let (method, prev_exist) = ("DELETE".to_owned(), Some(true));
         self.api
             .node
+            .tree
             .apply_to_tree(Request { method, path, prev_exist, ..Request::default() })
             .await
     }
@@ -194,7 +195,7 @@ impl Users<'_> {
         let (method, prev_exist) = ("PUT".to_owned(), Some(exists));
         let request =
             Request { method, path, dir, val: val.into(), prev_exist, ..Request::default() };
-        self.api.node.apply_to_tree(request).await
+        self.api.node.tree.apply_to_tree(request).await
     }
 
     /// The first write of a member makes the directories, if no other has.

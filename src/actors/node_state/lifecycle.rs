@@ -11,7 +11,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 /// See the module.
-pub(crate) struct PublishedLifecycle {
+pub struct PublishedLifecycle {
     /// Orders the reports, and wakes the tasks that wait. Reading it takes a lock.
     changes: watch::Sender<Lifecycle>,
     /// A copy for the checks of each call.
@@ -24,7 +24,7 @@ impl PublishedLifecycle {
         PublishedLifecycle { changes: watch::Sender::default(), current: ArcSwap::default() }
     }
 
-    pub(crate) fn get(&self) -> Lifecycle {
+    pub fn get(&self) -> Lifecycle {
         **self.current.load()
     }
 
@@ -42,18 +42,18 @@ impl PublishedLifecycle {
     }
 
     /// `Unhealthy` unless the member serves such calls now.
-    pub(crate) fn require(&self, kind: CallKind) -> Result<()> {
+    pub fn require(&self, kind: CallKind) -> Result<()> {
         if self.get().rules().serves(kind) { Ok(()) } else { Err(Error::Unhealthy) }
     }
 
     /// Returns once `holds` does.
-    pub(crate) async fn wait_for(&self, holds: impl Fn(Lifecycle) -> bool) {
+    pub async fn wait_for(&self, holds: impl Fn(Lifecycle) -> bool) {
         // The sender lives as long as `self`.
         let _ = self.changes.subscribe().wait_for(|lifecycle| holds(*lifecycle)).await;
     }
 
     /// Returns once the member does not serve such calls.
-    pub(crate) async fn stops_serving(&self, kind: CallKind) {
+    pub async fn stops_serving(&self, kind: CallKind) {
         self.wait_for(|lifecycle| !lifecycle.rules().serves(kind)).await;
     }
 }

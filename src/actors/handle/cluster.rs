@@ -1,8 +1,9 @@
 //! Changes of the cluster's members: what is refused at once, what goes to raft, and who is asked
 //! when this member cannot know (etcd v3.5.17 `etcdserver/server.go` AddMember to configure).
 
-use crate::actors::core::{Core, Node as _};
-use crate::actors::inbox::Ask;
+use super::LeaderClient;
+use crate::actors::node_state::NodeState;
+use crate::actors::raft::RaftHandle;
 use rusd_base::error::{Error, Result};
 use rusd_base::ids::MemberId;
 use rusd_cluster::identity;
@@ -11,15 +12,14 @@ use rusd_cluster::reconfig::{self, CONNECTED_FOR, Reach};
 use rusd_obs::metrics::metrics;
 use rusd_pb::etcdserverpb as rpc;
 use rusd_pb::raftpb::ConfChange;
+use rusd_rafthttp::Transport;
 use rusd_state::apply::Reply;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot;
 
 /// What of the leader's log a learner must have to become a voter, as a fraction (etcd v3.5.17
 /// readyPercent).
 const READY: (u128, u128) = (9, 10);
-/// Pause between attempts to reach a leader that can promote.
-const FORWARD_PAUSE: Duration = Duration::from_millis(50);
 
 /// Whether a learner whose log matches up to `theirs` may vote when the leader's goes to `own`.
 fn is_ready(theirs: u64, own: u64) -> bool {
@@ -36,11 +36,24 @@ pub fn promotion_failure(error: Error) -> &'static str {
     }
 }
 
+/// Changes the members of the cluster, and its leader.
+#[derive(Clone)]
+pub struct ClusterAdmin {
+    pub raft: RaftHandle,
+    pub shared: Arc<NodeState>,
+    pub leader: LeaderClient,
+    pub transport: Transport,
+    /// `--strict-reconfig-check`.
+    pub strict_reconfig: bool,
+    /// `--max-learners`.
+    pub max_learners: usize,
+}
+
 /// Changes go through the log, each under the request timeout. The answers hold all members after
 /// the change, in ascending id order. While a change is under way the next one waits.
-impl Core {
+impl ClusterAdmin {
     fn reach(&self, id: MemberId) -> Reach {
-        if self.shared.disk().is_down(id) {
+        if self.shared.disk.status().is_down(id) {
             return Reach::Down;
         }
         if id == self.shared.member_id {
@@ -48,7 +61,9 @@ impl Core {
         }
         match self.transport.active_since(id) {
             None => Reach::Down,
-            Some(since) if self.clock.now().saturating_duration_since(since) > CONNECTED_FOR => {
+            Some(since)
+                if self.raft.clock().now().saturating_duration_since(since) > CONNECTED_FOR =>
+            {
                 Reach::Connected
             }
             Some(_) => Reach::New,
@@ -60,7 +75,7 @@ impl Core {
         if !self.strict_reconfig {
             return Ok(());
         }
-        let checked = rule(&self.shared.members());
+        let checked = rule(&self.shared.store.members());
         if let Err(error) = checked {
             tracing::warn!(
                 "local-member-id" = %self.shared.member_id,
@@ -72,17 +87,9 @@ impl Core {
     }
 
     /// Has raft take a change, and waits until it has.
-    async fn configure(&self, mut change: ConfChange) -> Result<Vec<rpc::Member>> {
-        self.shared.require_active()?;
-        let started = self.clock.now();
-        change.id = self.shared.ids.next();
+    async fn configure(&self, change: ConfChange) -> Result<Vec<rpc::Member>> {
         let (kind, node) = (change.change_type, MemberId(change.node_id));
-        let (reply, answer) = oneshot::channel();
-        self.shared.inbox.ask(Ask::Change { change, reply })?;
-        let reply = match tokio::time::timeout(self.request_timeout(), answer).await {
-            Ok(answer) => answer.unwrap_or(Err(Error::Stopped))?,
-            Err(_) => return Err(self.timeout_error(started)),
-        };
+        let reply = self.raft.change_members(change).await?;
         tracing::info!(
             "local-member-id" = %self.shared.member_id,
             "raft-conf-change" = members::change_name(kind),
@@ -107,12 +114,12 @@ impl Core {
         self.check("member add", |members| {
             reconfig::may_add(members, is_learner, |id| self.reach(id))
         })?;
-        let id = identity::later_member_id(&peer_urls, self.clock.unix().as_secs()).0;
+        let id = identity::later_member_id(&peer_urls, self.raft.clock().unix().as_secs()).0;
         let member = Member { id, peer_urls, is_learner, ..Member::default() };
         let change = members::add_change(&member);
         if self.exceeds_max_learners(&change) {
             // This member's view may be stale; a rejection must not be.
-            self.linearizable_read_notify().await?;
+            self.raft.linearizable_read().await?;
             if self.exceeds_max_learners(&change) {
                 return Err(Error::TooManyLearners);
             }
@@ -123,7 +130,7 @@ impl Core {
     /// Whether apply would reject the change here for `--max-learners`. Such a change is kept out
     /// of the log, where a member with a higher limit would accept it.
     fn exceeds_max_learners(&self, change: &ConfChange) -> bool {
-        let mut members = Members::clone(&self.shared.members());
+        let mut members = Members::clone(&self.shared.store.members());
         members.apply_within(change, self.max_learners) == Err(Rejected::TooManyLearners)
     }
 
@@ -142,7 +149,8 @@ impl Core {
         peer_urls: Vec<String>,
     ) -> Result<Vec<rpc::Member>> {
         // Apply takes from the change whether it is a learner.
-        let is_learner = self.shared.members().get(id).is_some_and(|member| member.is_learner);
+        let is_learner =
+            self.shared.store.members().get(id).is_some_and(|member| member.is_learner);
         let member = Member { id: id.0, peer_urls, is_learner, ..Member::default() };
         self.configure(members::update_change(&member)).await
     }
@@ -150,10 +158,8 @@ impl Core {
     /// As the leader. `NotLeader` if this member is not, since only the leader knows how far the
     /// learner is.
     async fn promote_here(&self, id: MemberId) -> Result<Vec<rpc::Member>> {
-        let (reply, answer) = oneshot::channel();
-        self.shared.inbox.ask(Ask::Progress { member: id, reply })?;
-        let (theirs, own) = answer.await.unwrap_or(Err(Error::Stopped))?;
-        if !is_ready(theirs, own) || self.shared.disk().is_down(id) {
+        let (theirs, own) = self.raft.progress(id)?.await.unwrap_or(Err(Error::Stopped))?;
+        if !is_ready(theirs, own) || self.shared.disk.status().is_down(id) {
             return Err(Error::LearnerNotReady);
         }
         self.check("member promote", reconfig::may_promote)?;
@@ -185,18 +191,90 @@ impl Core {
         id: MemberId,
         token: Option<Box<str>>,
     ) -> Result<Vec<rpc::Member>> {
-        self.at_the_leader(async move {
-            loop {
-                if let Some(urls) = self.leader_urls() {
-                    match self.leader.promote(&urls, id, token.as_deref()).await {
-                        Err(Error::Timeout) => {}
-                        answer => return answer,
-                    }
-                }
-                tokio::time::sleep(FORWARD_PAUSE).await;
+        let attempt = || async {
+            let promoted =
+                self.leader.pool.promote(&self.leader.urls()?, id, token.as_deref()).await;
+            Some(promoted).filter(|promoted| !matches!(promoted, Err(Error::Timeout)))
+        };
+        self.leader.retry(attempt).await
+    }
+}
+
+/// Leadership transfers.
+impl ClusterAdmin {
+    /// Hands leadership to another voter and waits until it leads (etcd v3.5.17 `server.go`
+    /// MoveLeader, which waits as long as its caller does; this gives up after a request timeout).
+    pub async fn move_leader(&self, to: MemberId) -> Result<()> {
+        if !self.shared.raft.standing().is_leader {
+            return Err(Error::NotLeader);
+        }
+        let members = self.shared.store.members();
+        if members.get(to).is_none_or(|member| member.is_learner) {
+            return Err(Error::BadLeaderTransferee);
+        }
+        self.transfer_within(to, self.raft.request_timeout()).await
+    }
+
+    async fn transfer_within(&self, to: MemberId, timeout: Duration) -> Result<()> {
+        let local = self.shared.member_id;
+        let begun = self.raft.clock().now();
+        tracing::info!(
+            "local-member-id" = %local,
+            "current-leader-member-id" = %local,
+            "transferee-member-id" = %to,
+            "leadership transfer starting"
+        );
+        self.raft.transfer_leadership(to)?;
+        while self.shared.raft.standing().leader != to {
+            if self.raft.clock().now().saturating_duration_since(begun) >= timeout {
+                return Err(Error::TimeoutLeaderTransfer);
             }
-        })
-        .await
+            tokio::time::sleep(self.raft.timing().tick_interval).await;
+        }
+        tracing::info!(
+            "local-member-id" = %local,
+            "old-leader-member-id" = %local,
+            "new-leader-member-id" = %to,
+            took = ?self.raft.clock().now().saturating_duration_since(begun),
+            "leadership transfer finished"
+        );
+        Ok(())
+    }
+
+    /// A leader that stops hands over to the voter that has been reachable for longest, so that the
+    /// others need no election (etcd v3.5.17 `server.go` TransferLeadership). It waits no longer
+    /// than one election, after which raft gives up: a stop may take two in all.
+    pub async fn transfer_before_stop(&self) {
+        let local = self.shared.member_id;
+        let standing = self.shared.raft.standing();
+        if !standing.is_leader {
+            tracing::info!(
+                "local-member-id" = %local,
+                "current-leader-member-id" = %standing.leader,
+                "skipped leadership transfer; local server is not leader"
+            );
+            return;
+        }
+        let voters = self.shared.store.members().conf_state().voters;
+        if voters.len() < 2 {
+            tracing::info!(
+                "local-member-id" = %local,
+                "current-leader-member-id" = %standing.leader,
+                "skipped leadership transfer for single voting member cluster"
+            );
+            return;
+        }
+        let disk = self.shared.disk.status();
+        let others =
+            voters.into_iter().map(MemberId).filter(|id| *id != local && !disk.is_down(*id));
+        let reachable = others.filter_map(|id| Some((self.transport.active_since(id)?, id)));
+        let outcome = match reachable.min() {
+            Some((_, to)) => self.transfer_within(to, self.raft.timing().election_timeout).await,
+            None => Err(Error::Unhealthy),
+        };
+        if let Err(error) = outcome {
+            tracing::warn!("local-member-id" = %local, ?error, "leadership transfer failed");
+        }
     }
 }
 

@@ -1,10 +1,10 @@
 //! The lines that say the members changed, as etcd words them.
 
-use crate::actors::published::Published;
+use crate::actors::node_state::NodeState;
 use rusd_cluster::members::{PeerChange, Rejected};
 
 /// Logs what a conf change did, before the new members are published.
-pub(super) fn applied(shared: &Published, outcome: &Result<PeerChange, Rejected>) {
+pub(super) fn applied(shared: &NodeState, outcome: &Result<PeerChange, Rejected>) {
     let (cluster, local) = (shared.cluster_id, shared.member_id);
     match outcome {
         Ok(PeerChange::Add(member)) => tracing::info!(
@@ -16,7 +16,7 @@ pub(super) fn applied(shared: &Published, outcome: &Result<PeerChange, Rejected>
             "added member"
         ),
         Ok(PeerChange::Remove(id)) => {
-            let urls = shared.members().get(*id).map(|member| member.peer_urls.clone());
+            let urls = shared.store.members().get(*id).map(|member| member.peer_urls.clone());
             tracing::info!(
                 "cluster-id" = %cluster,
                 "local-member-id" = %local,

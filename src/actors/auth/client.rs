@@ -1,8 +1,9 @@
-//! The edges' side: who makes a call, and the work on passwords that AuthActor hands on.
+//! The way to AuthActor and to what it publishes: who makes a call, and passwords.
 
+use super::messages::PasswordVerified;
 use super::{AuthAddr, Proven, Provider, Work};
 use crate::actors::handle::auth::{Credentials, Identity};
-use crate::actors::published::Published;
+use crate::actors::node_state::NodeState;
 use bytes::Bytes;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use rusd_base::clock::Clock;
@@ -19,13 +20,26 @@ const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXY
 /// Letters before the index.
 const SEED_LETTERS: usize = 16;
 
-pub struct AuthHandle {
+/// AuthActor's handle.
+#[derive(Clone)]
+pub struct AuthClient(pub Arc<AuthDeps>);
+
+impl std::ops::Deref for AuthClient {
+    type Target = AuthDeps;
+
+    fn deref(&self) -> &AuthDeps {
+        &self.0
+    }
+}
+
+/// What an [`AuthClient`] reads and sends to.
+pub struct AuthDeps {
     pub view: AuthReader,
     pub leases: LeaseReader,
     pub provider: Arc<Provider>,
     pub proven: Proven,
     pub actor: AuthAddr,
-    pub shared: Arc<Published>,
+    pub shared: Arc<NodeState>,
     pub clock: Arc<dyn Clock>,
     /// Whether the name in a client's certificate is a user (etcd: `--client-cert-auth`).
     pub certificates: bool,
@@ -34,13 +48,18 @@ pub struct AuthHandle {
     pub patience: Duration,
 }
 
-impl AuthHandle {
+impl AuthClient {
     /// The user of a simple token. It ends with the index of the entry before the one that made it,
     /// which may not be applied here yet.
     async fn holder(&self, tokens: &super::tokens::Tokens, token: &str) -> Option<Arc<str>> {
         let (_, index) = token.split_once('.')?;
         let index = parse_index(index)?;
-        let applied = self.shared.wait_applied(index.saturating_add(1));
+        let applied = async {
+            self.shared.wait_applied(index.saturating_add(1)).await?;
+            // Also for a later entry that revokes the token, and whose caller has its response.
+            tokens.wait_for_changes(self.shared.store.token_changes()).await;
+            Ok::<(), Error>(())
+        };
         tokio::time::timeout(self.patience, applied).await.ok()?.ok()?;
         tokens.resolve(token, self.clock.now())
     }
@@ -79,10 +98,10 @@ fn parse_index(text: &str) -> Option<u64> {
 }
 
 /// Its futures may be dropped at any time.
-impl AuthHandle {
+impl AuthClient {
     /// Counts changes of the view, each of which is seen before events of later entries are.
     pub fn changes(&self) -> watch::Receiver<u64> {
-        self.shared.auth_changes()
+        self.shared.store.auth_changes()
     }
 
     /// Who makes a call; `None` if it does not say. `InvalidAuthToken` if its token is not one.
@@ -135,7 +154,8 @@ impl AuthHandle {
         if !self.done(move || password::verify(password.as_bytes(), &hash)).await? {
             return Ok(false);
         }
-        self.proven.proven(&question, self.clock.now());
+        // A full mailbox only costs the next login another hash.
+        let _ = self.actor.try_send(PasswordVerified { cache: self.proven.clone(), question });
         Ok(true)
     }
 

@@ -48,14 +48,14 @@ const OPS: [(&str, Is); 28] = [
 ];
 
 /// What etcd calls a request that is proposed.
-pub(super) fn name(request: &rpc::InternalRaftRequest) -> &'static str {
+pub(crate) fn name(request: &rpc::InternalRaftRequest) -> &'static str {
     let name = OPS.iter().find(|(_, is)| is(request)).map_or("unknown", |(name, _)| name);
     if request.auth_status.is_some() { "AuthStatus" } else { name }
 }
 
 /// Notes how long a request of that name took from its proposal to its answer. A refusal is an
 /// answer, too (etcd v3.7.4 `etcdserver/v3_server.go` processInternalRaftRequestOnce).
-pub(super) fn answered(name: &str, took: Duration, answer: &Result<Reply>) {
+pub(crate) fn answered(name: &str, took: Duration, answer: &Result<Reply>) {
     use Error::{DeadlineExceeded, Stopped, Timeout, TimeoutDueToLeaderFail};
     let is_lost =
         matches!(answer, Err(DeadlineExceeded | Stopped | Timeout | TimeoutDueToLeaderFail));

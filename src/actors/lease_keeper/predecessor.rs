@@ -6,8 +6,7 @@
 //! transfer, and the winner cannot know when its voters last heard from the old leader. So it
 //! allows for both timeouts, unless every other voter has acknowledged an entry in the new term.
 
-use crate::actors::inbox::Ask;
-use crate::actors::published::Published;
+use crate::actors::raft::RaftHandle;
 use rusd_base::error::Result;
 use rusd_base::ids::MemberId;
 use std::time::{Duration, Instant};
@@ -28,17 +27,20 @@ pub(super) struct Predecessor {
 
 impl Predecessor {
     /// For a member that was promoted at `now`.
-    pub(super) fn new(shared: &Published, now: Instant, election_timeout: Duration) -> Predecessor {
-        let voters = shared.members().conf_state().voters.into_iter().map(MemberId);
+    pub(super) fn new(raft: &RaftHandle, now: Instant, election_timeout: Duration) -> Predecessor {
+        let voters = raft.state().store.members().conf_state().voters.into_iter().map(MemberId);
         Predecessor {
-            unconfirmed: voters.filter(|id| *id != shared.member_id).map(|id| (id, None)).collect(),
+            unconfirmed: voters
+                .filter(|id| *id != raft.state().member_id)
+                .map(|id| (id, None))
+                .collect(),
             deadline: now + CHECK_QUORUM_TIMEOUTS * election_timeout,
         }
     }
 
     /// The last time at which another member can have renewed a lease, as far as is known. Call it
     /// periodically until that time has passed.
-    pub(super) fn renews_until(&mut self, shared: &Published, now: Instant) -> Instant {
+    pub(super) fn renews_until(&mut self, raft: &RaftHandle, now: Instant) -> Instant {
         self.unconfirmed.retain_mut(|(_, reply)| match reply.as_mut().map(|it| it.try_recv()) {
             // Raft resets the match index in each term.
             Some(Ok(Ok((matched, _)))) if matched > 0 => false,
@@ -52,10 +54,8 @@ impl Predecessor {
             return now.min(self.deadline);
         }
         for (member, open) in self.unconfirmed.iter_mut().filter(|(_, open)| open.is_none()) {
-            let (reply, receiver) = oneshot::channel();
-            // A request that does not fit into the inbox is repeated by the next call.
-            let _ = shared.inbox.ask(Ask::Progress { member: *member, reply });
-            *open = Some(receiver);
+            // A request that does not fit into the queue is repeated by the next call.
+            *open = raft.progress(*member).ok();
         }
         self.deadline
     }

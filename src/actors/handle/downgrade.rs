@@ -1,18 +1,25 @@
 //! Downgrades of the cluster: what is refused at once, and what goes through the log
 //! (etcd v3.5.17 `etcdserver/v3_server.go` Downgrade).
 
-use crate::actors::core::{Core, Node as _};
+use crate::actors::raft::RaftHandle;
 use rusd_base::error::{Error, Result};
 use rusd_base::release;
 use rusd_cluster::version::{self, Version};
 use rusd_pb::etcdserverpb as rpc;
 use rusd_pb::membershippb::DowngradeInfoSetRequest;
 
-impl Core {
+/// The Downgrade call of the Maintenance service.
+pub struct Downgrades(pub RaftHandle);
+
+impl Downgrades {
+    fn cluster_version(&self) -> Option<String> {
+        self.0.state().store.cluster_version()
+    }
+
     async fn downgrade_to(&self, target: &str) -> Result<(Version, String)> {
         version::wanted(target)?;
-        self.linearizable_read_notify().await?;
-        let (cluster, under_way) = (self.cluster_version(), self.shared.downgrade());
+        self.0.linearizable_read().await?;
+        let (cluster, under_way) = (self.cluster_version(), self.0.state().store.downgrade());
         let target = version::downgrade_target(target, cluster.as_deref(), under_way.as_deref())?;
         Ok((target, cluster.unwrap_or_default()))
     }
@@ -21,7 +28,7 @@ impl Core {
         let set = DowngradeInfoSetRequest { enabled, ver };
         let request =
             rpc::InternalRaftRequest { downgrade_info_set: Some(set), ..Default::default() };
-        self.propose(request).await?;
+        self.0.propose(request).await?;
         self.cluster_version().ok_or(Error::ClusterVersionUnavailable)
     }
 
@@ -54,7 +61,7 @@ impl Core {
 
     /// Whether one is under way.
     pub async fn is_downgrading(&self) -> Result<bool> {
-        self.linearizable_read_notify().await?;
-        Ok(self.shared.downgrade().is_some())
+        self.0.linearizable_read().await?;
+        Ok(self.0.state().store.downgrade().is_some())
     }
 }

@@ -1,21 +1,10 @@
-//! LeaseKeeper: deadlines of leases, while this member leads. Derived: the leases themselves live
-//! in the replicated machine, whose published view it starts from, again after a panic.
-//!
-//! It begins when StoreActor has applied the empty entry of this member's term. From then on it
-//! proposes the revokes of leases that have expired, and proposes again what did not come through.
-//! With `--experimental-enable-lease-checkpoint` it also has the log keep how long each longer
-//! lease still has, from which the next leader starts; a renewal of such a lease is answered when
-//! the log has removed that again. Both are proposed for this term alone (`raft/leader_only.rs`).
-//!
-//! An earlier leader may still be renewing leases. [`Predecessor`] tracks for how long.
+//! LeaseKeeper's deadlines, and what it does with each message. It needs no runtime.
 
+use super::expiries::PendingExpiries;
+use super::messages::ToLeaseKeeper;
+use super::predecessor::Predecessor;
 use crate::actors::handle::lease::ExpiryListener;
-use crate::actors::lease_expiries::PendingExpiries;
-use crate::actors::lease_predecessor::Predecessor;
-use crate::actors::messages::ToLeaseKeeper;
-use crate::actors::published::Published;
-use crate::actors::rt::{Handles, Life, Restartable};
-use rusd_base::clock::Clock;
+use crate::actors::raft::RaftHandle;
 use rusd_base::error::{Error, Result};
 use rusd_base::failpoint;
 use rusd_base::ids::LeaseId;
@@ -34,7 +23,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 /// How often expired leases are looked for (etcd v3.5.17 `lease/lessor.go` expiry loop).
-const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How often while more have expired than may be revoked at once: a write of someone else waits
 /// behind what one such look proposes.
 const WAVE_INTERVAL: Duration = Duration::from_millis(4);
@@ -68,13 +57,12 @@ pub struct LeaseKeeper {
     predecessor: Option<Predecessor>,
     /// When revokes were last proposed.
     revoked_at: Instant,
-    /// More have expired than may be revoked at once, and a timer is armed for the rest.
-    in_wave: bool,
+    /// When all leases are next checked. In between, only an expiry wave goes on.
+    next_look: Instant,
     /// `None` if nobody listens.
     expiries: Option<PendingExpiries>,
     terms: Terms,
-    shared: Arc<Published>,
-    clock: Arc<dyn Clock>,
+    raft: RaftHandle,
 }
 
 impl LeaseKeeper {
@@ -82,27 +70,26 @@ impl LeaseKeeper {
     /// view already, and comes again without harm. Where this member leads and was promoted, every
     /// lease gets its time anew, as after an election. Most renewals pass it by, by way of
     /// `renewals`.
-    pub fn new(
+    pub(crate) fn resume(
         leases: &LeaseReader,
         terms: Terms,
         renewals: Arc<Renewals>,
-        shared: Arc<Published>,
-        clock: Arc<dyn Clock>,
+        raft: RaftHandle,
     ) -> LeaseKeeper {
+        let now = raft.clock().now();
         let mut keeper = LeaseKeeper {
             schedule: Schedule::new(leases.granted(), terms.checkpoint_interval, renewals),
             leases: leases.clone(),
             waiting: HashMap::new(),
             term: 0,
             predecessor: None,
-            revoked_at: clock.now(),
-            in_wave: false,
+            revoked_at: now,
+            next_look: now + EXPIRY_INTERVAL,
             expiries: None,
             terms,
-            shared,
-            clock,
+            raft,
         };
-        if let Some(term) = keeper.shared.promoted_term() {
+        if let Some(term) = keeper.raft.state().promoted_term() {
             keeper.promote(term);
         }
         keeper
@@ -115,19 +102,19 @@ impl LeaseKeeper {
     }
 
     fn promote(&mut self, term: u64) {
-        let now = self.clock.now();
+        let now = self.raft.clock().now();
         if self.schedule.promote(term, now, self.terms.extension) {
             self.release_waiting();
             self.term = term;
-            self.predecessor = Some(Predecessor::new(&self.shared, now, self.terms.extension));
+            self.predecessor = Some(Predecessor::new(&self.raft, now, self.terms.extension));
             self.check_predecessor();
         }
     }
 
     fn check_predecessor(&mut self) {
         let Some(predecessor) = &mut self.predecessor else { return };
-        let now = self.clock.now();
-        let until = predecessor.renews_until(&self.shared, now);
+        let now = self.raft.clock().now();
+        let until = predecessor.renews_until(&self.raft, now);
         self.schedule.allow_predecessor_until(until);
         if until <= now {
             self.predecessor = None;
@@ -142,7 +129,7 @@ impl LeaseKeeper {
     }
 
     fn renew(&mut self, id: LeaseId, reply: oneshot::Sender<Result<i64>>) {
-        let answer = match self.schedule.renew(id, self.clock.now()) {
+        let answer = match self.schedule.renew(id, self.raft.clock().now()) {
             Renewal::NotLeading => Err(Error::NotLeader),
             Renewal::Absent => Err(Error::LeaseNotFound),
             Renewal::Renewed(ttl) => {
@@ -166,13 +153,13 @@ impl LeaseKeeper {
             return Err(Error::NotLeader);
         }
         let (ttl, left) =
-            self.schedule.remaining(id, self.clock.now()).ok_or(Error::LeaseNotFound)?;
+            self.schedule.remaining(id, self.raft.clock().now()).ok_or(Error::LeaseNotFound)?;
         Ok((ttl, i64::try_from(left.as_secs()).unwrap_or(i64::MAX)))
     }
 
     fn change(&mut self, change: Change) {
         match change {
-            Change::Granted { id, ttl } => self.schedule.granted(id, ttl, self.clock.now()),
+            Change::Granted { id, ttl } => self.schedule.granted(id, ttl, self.raft.clock().now()),
             Change::Revoked { id } => self.revoked(id),
             Change::Checkpointed { id, remaining } => self.checkpointed(id, remaining),
         }
@@ -196,7 +183,7 @@ impl LeaseKeeper {
     }
 
     fn checkpointed(&mut self, id: LeaseId, remaining: i64) {
-        match self.schedule.checkpointed(id, remaining, self.clock.now()) {
+        match self.schedule.checkpointed(id, remaining, self.raft.clock().now()) {
             Checkpointed::Noted => {}
             Checkpointed::Renewed(ttl) => self.answer_waiting(id, Ok(ttl)),
             Checkpointed::Outdated => self.clear_checkpoint(id),
@@ -204,7 +191,7 @@ impl LeaseKeeper {
     }
 
     fn leads(&self) -> bool {
-        let standing = self.shared.standing();
+        let standing = self.raft.state().raft.standing();
         self.schedule.is_leading() && standing.is_leader && standing.term == self.term
     }
 
@@ -225,7 +212,7 @@ impl LeaseKeeper {
     /// As many as the time since the last ones allows, within what may be on the way: an expiry
     /// wave goes fast, and leaves room for others, on members that apply more slowly too.
     fn revoke_expired(&mut self) {
-        let now = self.clock.now();
+        let now = self.raft.clock().now();
         let micros = now.saturating_duration_since(self.revoked_at).as_micros();
         self.revoked_at = now;
         let allowed = usize::try_from(micros).unwrap_or(usize::MAX);
@@ -245,11 +232,11 @@ impl LeaseKeeper {
             lease_revoke: Some(rpc::LeaseRevokeRequest { id: id.0 }),
             ..rpc::InternalRaftRequest::default()
         };
-        self.shared.propose_as_leader(self.term, expired.into_iter().map(revoke).collect());
+        self.raft.submit_as_leader(self.term, expired.into_iter().map(revoke).collect());
     }
 
     fn checkpoint_due(&mut self) {
-        let now = self.clock.now();
+        let now = self.raft.clock().now();
         let due = self.schedule.take_checkpoints(now, LEASE_CHECKPOINTS_PER_LOOK_MAX);
         self.propose_checkpoints(&due);
     }
@@ -261,7 +248,7 @@ impl LeaseKeeper {
 
     /// Asks again where the answer is overdue.
     fn clear_lost(&mut self) {
-        let now = self.clock.now();
+        let now = self.raft.clock().now();
         let lost: Vec<(LeaseId, i64)> = self
             .waiting
             .keys()
@@ -287,43 +274,24 @@ impl LeaseKeeper {
             }
         };
         let entries = checkpoints.chunks(LEASE_CHECKPOINTS_PER_ENTRY_MAX).map(entry).collect();
-        self.shared.propose_as_leader(self.term, entries);
+        self.raft.submit_as_leader(self.term, entries);
     }
 
-    fn arm(life: &mut Life<'_, Self>) {
-        life.later(EXPIRY_INTERVAL, |keeper, life| {
-            keeper.look();
-            keeper.go_on(life);
-            Self::arm(life);
-        });
-    }
-
-    fn go_on(&mut self, life: &mut Life<'_, Self>) {
-        if self.in_wave || !self.schedule.has_expired(self.clock.now()) {
-            return;
+    /// Revokes and checkpoints the leases that are due. Returns the time until the next call.
+    pub(super) fn on_timer(&mut self) -> Duration {
+        let now = self.raft.clock().now();
+        if now >= self.next_look {
+            self.next_look = now + EXPIRY_INTERVAL;
+            self.look();
+        } else if self.leads() {
+            self.revoke_expired();
         }
-        self.in_wave = true;
-        life.later(WAVE_INTERVAL, |keeper, life| {
-            keeper.in_wave = false;
-            if keeper.leads() {
-                keeper.revoke_expired();
-                keeper.go_on(life);
-            }
-        });
+        let is_wave = self.leads() && self.schedule.has_expired(now);
+        (self.next_look - now).min(if is_wave { WAVE_INTERVAL } else { EXPIRY_INTERVAL })
     }
-}
 
-impl Restartable for LeaseKeeper {
-    const NAME: &'static str = "LeaseKeeper";
-
-    fn started(&mut self, life: &mut Life<'_, Self>) {
-        Self::arm(life);
-    }
-}
-
-impl Handles<ToLeaseKeeper> for LeaseKeeper {
-    fn handle(&mut self, told: ToLeaseKeeper, _: &mut Life<'_, Self>) {
-        match told {
+    pub(super) fn receive(&mut self, message: ToLeaseKeeper) {
+        match message {
             ToLeaseKeeper::Changes(changes) => changes.into_iter().for_each(|c| self.change(c)),
             ToLeaseKeeper::Revokes(revokes) => {
                 if let Some(expiries) = &mut self.expiries {
@@ -355,9 +323,10 @@ impl Handles<ToLeaseKeeper> for LeaseKeeper {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::inbox::{Ask, Outlet};
-    use crate::actors::testing::{ManualClock, published};
+    use crate::actors::raft::messages::RaftRequest;
+    use crate::actors::testing::{ManualClock, TestNode};
     use prost::Message as _;
+    use rusd_base::clock::Clock as _;
     use rusd_cluster::members::{Member, Members, add_change};
     use rusd_mvcc::backend::MemBackend;
     use rusd_raft::driver::Standing;
@@ -365,9 +334,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     struct World {
-        outlet: Outlet,
         clock: Arc<ManualClock>,
-        shared: Arc<Published>,
+        node: TestNode,
         leases: LeaseTable,
     }
 
@@ -375,29 +343,27 @@ mod tests {
 
     impl World {
         fn new() -> World {
-            let (shared, outlet) = published();
+            let clock = ManualClock::start();
             let mut leases =
                 LeaseTable::open(&MemBackend::default(), 2, false, BTreeMap::new()).unwrap();
             leases.grant(LEASE, 10).unwrap();
-            World { outlet, clock: ManualClock::start(), shared, leases }
+            World { node: TestNode::new(clock.clone()), clock, leases }
         }
 
         fn keeper(&self) -> LeaseKeeper {
             let reader = self.leases.reader();
             let extension = Duration::from_secs(1);
             let terms = Terms { extension, checkpoint_interval: Some(CHECKPOINT_INTERVAL) };
-            LeaseKeeper::new(
-                &reader,
-                terms,
-                Arc::default(),
-                self.shared.clone(),
-                self.clock.clone(),
-            )
+            LeaseKeeper::resume(&reader, terms, Arc::default(), self.node.raft.clone())
         }
 
         fn lead(&self, term: u64) {
-            self.shared.publish_standing(Standing { term, is_leader: true, ..Standing::default() });
-            self.shared.publish_promoted(term);
+            self.node.publishers.raft.publish_standing(Standing {
+                term,
+                is_leader: true,
+                ..Standing::default()
+            });
+            self.node.publishers.store.publish_promoted(term);
         }
 
         fn pass(&self, seconds: u64) {
@@ -428,7 +394,11 @@ mod tests {
         world.pass(1);
         assert!(is_revoking(&mut keeper));
         // Elected again, but what came before is not applied.
-        world.shared.publish_standing(Standing { term: 6, is_leader: true, ..Standing::default() });
+        world.node.publishers.raft.publish_standing(Standing {
+            term: 6,
+            is_leader: true,
+            ..Standing::default()
+        });
         assert!(!world.keeper().schedule.is_leading());
     }
 
@@ -439,7 +409,7 @@ mod tests {
         let (mut members, url) = (Members::default(), "http://127.0.0.1:1".to_owned());
         let peer = Member { id: 2, peer_urls: vec![url], ..Member::default() };
         members.apply(&add_change(&peer)).unwrap();
-        world.shared.publish_members(members);
+        world.node.publishers.store.publish_members(members);
         world.lead(5);
         let mut keeper = world.keeper();
         if is_renewed {
@@ -447,7 +417,7 @@ mod tests {
         }
         let mut seconds = 0;
         while !is_revoking(&mut keeper) {
-            while let Some(Ask::Progress { reply, .. }) = world.outlet.take() {
+            while let Some(RaftRequest::Progress { reply, .. }) = world.node.requests.take() {
                 let _ = reply.send(Ok((matched, 9)));
             }
             world.pass(1);
@@ -470,10 +440,9 @@ mod tests {
         assert_eq!(renew(&mut keeper).try_recv().unwrap(), Ok(10));
         world.pass(11);
         assert!(is_revoking(&mut keeper));
-        let ask = world.outlet.take();
-        assert!(
-            matches!(ask, Some(Ask::ProposeAsLeader { term: 5, payloads }) if payloads.len() == 1)
-        );
+        let ask = world.node.requests.take();
+        let Some(RaftRequest::ProposeAsLeader { term: 5, payloads }) = ask else { panic!() };
+        assert_eq!(payloads.len(), 1);
         let mut late = renew(&mut keeper);
         assert!(late.try_recv().is_err(), "waits");
         keeper.revoked(LEASE);
@@ -493,7 +462,9 @@ mod tests {
 
     fn checkpoints(world: &mut World) -> Vec<(i64, i64)> {
         let mut found = Vec::new();
-        while let Some(Ask::ProposeAsLeader { term: 5, payloads }) = world.outlet.take() {
+        while let Some(RaftRequest::ProposeAsLeader { term: 5, payloads }) =
+            world.node.requests.take()
+        {
             for payload in payloads {
                 let request = rpc::InternalRaftRequest::decode(payload).unwrap();
                 let checkpoints = request.lease_checkpoint.into_iter().flat_map(|r| r.checkpoints);
@@ -549,7 +520,9 @@ mod tests {
         while keeper.schedule.has_expired(world.clock.now()) {
             world.clock.pass(WAVE_INTERVAL);
             passes += 1;
-            while let Some(Ask::ProposeAsLeader { payloads, .. }) = world.outlet.take() {
+            while let Some(RaftRequest::ProposeAsLeader { payloads, .. }) =
+                world.node.requests.take()
+            {
                 assert!(payloads.len() <= LEASE_REVOKES_IN_FLIGHT_MAX);
                 for payload in payloads {
                     let request = rpc::InternalRaftRequest::decode(payload).unwrap();

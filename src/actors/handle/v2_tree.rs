@@ -1,8 +1,9 @@
 //! The v2 API's way to the log and to StoreActor, which owns the tree.
 
-use crate::actors::core::Core;
 use crate::actors::handle::tree::{Events, Told};
-use crate::actors::messages::{AskTree, ToStore};
+use crate::actors::raft::RaftHandle;
+use crate::actors::store::StoreHandle;
+use crate::actors::store::messages::AskTree;
 use bytes::Bytes;
 use rusd_base::error::Error;
 use rusd_cluster::v2::{self, Event, Image, Stats, Time, Watch};
@@ -11,19 +12,23 @@ use rusd_state::apply::Reply;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-impl Core {
+/// The v2 store of this member.
+#[derive(Clone)]
+pub struct V2Tree {
+    pub raft: RaftHandle,
+    /// `None` unless the v2 API is served.
+    pub store: Option<StoreHandle>,
+}
+
+impl V2Tree {
     async fn ask_tree<T>(&self, ask: impl FnOnce(oneshot::Sender<T>) -> AskTree) -> Told<T> {
-        let (reply, answer) = oneshot::channel();
-        if let Some(store) = &self.tree {
-            store.do_send(ToStore::Tree(Box::new(ask(reply))));
-        }
-        answer.await.map_err(|_| Error::Stopped.into())
+        Ok(self.store.as_ref().ok_or(Error::Stopped)?.query_tree(ask).await?)
     }
 
     /// Has the log apply a request, and waits for what the tree of this member says.
     pub async fn apply_to_tree(&self, request: Request) -> Told<Arc<Event>> {
-        let started = self.clock.now();
-        match self.propose_v2(request).await {
+        let started = self.raft.clock().now();
+        match self.raft.propose_v2(request).await {
             Ok(Reply::Tree(told)) => match *told {
                 Ok(Some(event)) => Ok(event),
                 Ok(None) => Err(v2::Error::NoAnswer.into()),
@@ -31,7 +36,7 @@ impl Core {
             },
             Ok(_) => Err(v2::Error::NoAnswer.into()),
             // Without a leader etcd's v2 API waits as long, and calls it so.
-            Err(Error::DeadlineExceeded) => Err(self.timeout_error(started).into()),
+            Err(Error::DeadlineExceeded) => Err(self.raft.timeout_error(started).into()),
             Err(error) => Err(error.into()),
         }
     }
@@ -49,7 +54,7 @@ impl Core {
     /// Reads a node of this member's tree, and its children.
     pub async fn read_tree(&self, path: Bytes) -> Told<Event> {
         let image = self.open_tree(path.clone(), false).await?;
-        Ok(image.get(&path, false, Time::of_day(self.clock.unix()))?)
+        Ok(image.get(&path, false, Time::of_day(self.raft.clock().unix()))?)
     }
 
     /// Watches a node of this member's tree.

@@ -7,17 +7,21 @@
 //!
 //! DEVIATION: etcd exits when its disk is full.
 
+pub(crate) mod messages;
 mod surplus;
 
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::actors::DiskKeeperDeps;
+pub(crate) use messages::ToDiskKeeper;
 pub(crate) use surplus::MemberFiles;
 
-use crate::actors::messages::ToDiskKeeper;
-use crate::actors::published::Published;
+use crate::actors::node_state::{PublishedDisk, Publisher};
 use crate::actors::rt::{Handles, Life, Restartable};
+use crate::actors::shutdown::{ShutdownHandle, ShutdownReason};
 use rusd_base::clock::Clock;
 use rusd_base::ids::MemberId;
 use rusd_base::pinned_path;
-use rusd_cluster::lifecycle::Event;
 use rusd_cluster::space::{DiskState, DiskStatus};
 use rusd_obs::metrics::metrics;
 use rusd_rafthttp::Transport;
@@ -49,18 +53,20 @@ const SURPLUS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// What DiskKeeper works with.
 #[derive(Clone)]
-pub struct DiskKeeperDeps {
+pub(crate) struct DiskKeeperLinks {
     /// The directory of the database file.
     pub dir: PathBuf,
     pub spare: Arc<Spare>,
-    pub shared: Arc<Published>,
+    /// Shared only with the actor that replaces this one after a panic.
+    pub shared: Arc<Publisher<PublishedDisk>>,
+    pub shutdown: ShutdownHandle,
     pub transport: Transport,
     pub clock: Arc<dyn Clock>,
 }
 
 /// See the module.
 pub struct DiskKeeper {
-    deps: DiskKeeperDeps,
+    deps: DiskKeeperLinks,
     notifier: DiskNotifier,
     own: DiskState,
     started_at: Instant,
@@ -76,7 +82,7 @@ pub struct DiskKeeper {
 }
 
 impl DiskKeeper {
-    pub fn new(deps: DiskKeeperDeps) -> DiskKeeper {
+    pub(crate) fn linked(deps: DiskKeeperLinks) -> DiskKeeper {
         DiskKeeper {
             notifier: DiskNotifier::new(deps.transport.clone()),
             own: if deps.shared.is_disk_full() { DiskState::Full } else { DiskState::HasSpace },
@@ -102,13 +108,13 @@ impl DiskKeeper {
             Some(MissingSegment { path, intact_from: None }) => {
                 let path = path.to_string_lossy();
                 let path = pinned_path::resolve(&path);
-                return shared.fail(format!(
+                return self.deps.shutdown.request(ShutdownReason::Failed(format!(
                     "{path} was deleted or replaced while the member was writing to it, so a \
                      restart would not find further writes"
-                ));
+                )));
             }
             Some(MissingSegment { path, intact_from }) => {
-                if shared.wal_intact_from() != intact_from {
+                if shared.disk.wal_intact_from() != intact_from {
                     let path = path.display();
                     tracing::warn!(%path, "a WAL segment was deleted: taking a snapshot after it");
                 }
@@ -131,7 +137,7 @@ impl DiskKeeper {
         let is_due = self.notified_at.is_none_or(|at| now - at >= NOTICE_INTERVAL);
         if is_full != was_full || is_full && is_due {
             self.notified_at = Some(now);
-            self.notifier.notify(self.deps.shared.members().iter(), is_full);
+            self.notifier.notify(self.deps.shared.store.members().iter(), is_full);
         }
         self.publish(now);
         life.later(CHECK_INTERVAL, |keeper, life| keeper.check(life));
@@ -157,11 +163,11 @@ impl DiskKeeper {
     }
 
     fn publish(&mut self, now: Instant) {
-        let DiskKeeperDeps { shared, transport, .. } = &self.deps;
+        let DiskKeeperLinks { shared, transport, .. } = &self.deps;
         self.full_peers.retain(|_, at| now - *at < NOTICE_LIFETIME);
         let awaits_peers =
             self.own != DiskState::HasSpace && now < self.started_at + PEER_CONNECT_TIME;
-        let status = DiskStatus::of(&shared.members(), shared.member_id, |id| {
+        let status = DiskStatus::of(&shared.store.members(), shared.member_id, |id| {
             match (transport.active_since(id), self.full_peers.get(&id)) {
                 _ if id == shared.member_id => self.own,
                 (None, _) if awaits_peers => DiskState::HasSpace,
@@ -171,12 +177,12 @@ impl DiskKeeper {
                 (Some(_), _) => DiskState::HasSpace,
             }
         });
-        let (before, quorum) = (Arc::clone(&shared.disk()), status.quorum());
+        let (before, quorum) = (Arc::clone(&shared.disk.status()), status.quorum());
         if status != *before {
             log_change(&before, &status);
-            shared.publish_disk(status);
+            shared.publish_status(status);
         }
-        shared.report(Event::Disk(self.own, quorum));
+        shared.report_space(self.own, quorum);
     }
 }
 

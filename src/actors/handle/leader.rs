@@ -1,0 +1,48 @@
+//! Calls that only the leader can answer, over its peer port.
+
+use crate::actors::raft::RaftHandle;
+use rusd_base::error::{Error, Result};
+use rusd_rafthttp::Pool;
+use std::time::Duration;
+
+/// Between two attempts to reach a leader (etcd v3.5.17 `v3_server.go` LeaseRenew).
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// Connections to whichever member leads.
+#[derive(Clone)]
+pub struct LeaderClient {
+    pub raft: RaftHandle,
+    pub pool: Pool,
+}
+
+impl LeaderClient {
+    /// The leader's peer URLs, if it is another member.
+    pub(super) fn urls(&self) -> Option<Vec<String>> {
+        let state = self.raft.state();
+        let leader = Some(state.raft.standing().leader).filter(|id| *id != state.member_id)?;
+        Some(state.store.members().get(leader)?.peer_urls.clone())
+    }
+
+    /// Repeats `attempt` until it has a result. After the request timeout the error is `NoLeader`
+    /// if there is none, and otherwise `Timeout` (etcd v3.5.17 `v3_server.go` waitLeader).
+    pub(super) async fn retry<T, F: Future<Output = Option<Result<T>>>>(
+        &self,
+        attempt: impl Fn() -> F,
+    ) -> Result<T> {
+        let attempts = async {
+            loop {
+                match attempt().await {
+                    Some(result) => return result,
+                    None => tokio::time::sleep(RETRY_PAUSE).await,
+                }
+            }
+        };
+        let result = tokio::time::timeout(self.raft.request_timeout(), attempts).await;
+        match result.unwrap_or(Err(Error::Timeout)) {
+            Err(Error::Timeout) if self.raft.state().raft.standing().leader.0 == 0 => {
+                Err(Error::NoLeader)
+            }
+            result => result,
+        }
+    }
+}

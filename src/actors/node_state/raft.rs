@@ -1,0 +1,82 @@
+//! What RaftActor publishes.
+
+use super::Publisher;
+use arc_swap::ArcSwap;
+use rusd_cluster::lifecycle::{Event, LogHealth};
+use rusd_raft::driver::Standing;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+/// Raft's term, leader and commit index, at most one flush old.
+#[derive(Default)]
+pub struct PublishedRaft {
+    /// Without the commit index, which would cost an allocation for each entry.
+    standing: ArcSwap<Standing>,
+    committed: AtomicU64,
+    ticked_at: ArcSwap<Option<Instant>>,
+    leader_changed_at: ArcSwap<Option<Instant>>,
+    leader_changes: AtomicU64,
+    snapshot_index: AtomicU64,
+}
+
+impl PublishedRaft {
+    pub fn standing(&self) -> Standing {
+        let standing = **self.standing.load();
+        Standing { committed: self.committed.load(Ordering::Acquire), ..standing }
+    }
+
+    /// The time of the last tick.
+    pub fn ticked_at(&self) -> Option<Instant> {
+        **self.ticked_at.load()
+    }
+
+    /// When the leader was last replaced or lost.
+    pub fn leader_changed_at(&self) -> Option<Instant> {
+        **self.leader_changed_at.load()
+    }
+
+    /// New leaders since the start. Losing one does not count (etcd v3.5.17 `etcdserver/raft.go`).
+    pub fn leader_changes(&self) -> u64 {
+        self.leader_changes.load(Ordering::Relaxed)
+    }
+
+    /// The index of the newest own snapshot that the WAL has recorded since the start; 0: none.
+    pub fn snapshot_index(&self) -> u64 {
+        self.snapshot_index.load(Ordering::Acquire)
+    }
+}
+
+impl Publisher<PublishedRaft> {
+    pub fn publish_standing(&self, standing: Standing) {
+        // First, so that a reader of the rest sees no older index.
+        self.raft.committed.store(standing.committed, Ordering::Release);
+        let (standing, before) =
+            (Standing { committed: 0, ..standing }, **self.raft.standing.load());
+        if standing == before {
+            return;
+        }
+        self.raft.standing.store(Arc::new(standing));
+        if standing.leader.0 != 0 && standing.leader != before.leader {
+            self.raft.leader_changes.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    pub fn publish_tick(&self, now: Instant) {
+        self.raft.ticked_at.store(Arc::new(Some(now)));
+    }
+
+    pub fn publish_leader_change(&self, now: Instant) {
+        self.raft.leader_changed_at.store(Arc::new(Some(now)));
+    }
+
+    /// Returns whether this is the first snapshot after an entry that lowered the cluster version.
+    pub fn publish_snapshot(&self, index: u64) -> bool {
+        let before = self.raft.snapshot_index.fetch_max(index, Ordering::AcqRel);
+        (before + 1..=index).contains(&self.store.version_fell_at())
+    }
+
+    pub fn report_log_health(&self, health: LogHealth) {
+        self.report(Event::Log(health));
+    }
+}
