@@ -377,6 +377,26 @@ async fn posts_share_connections() {
 }
 
 #[tokio::test]
+async fn posts_use_the_connection_of_the_probe_when_no_dial_succeeds() {
+    let (a, mut b) = (node(1, 7).await, node(2, 7).await);
+    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    a.transport.add_peer(MemberId(2), vec![tcp(relay.local_addr().unwrap())]);
+    // Drops the dials of streams, and stops listening with the first probe.
+    let mut from = loop {
+        let (from, _) = relay.accept().await.unwrap();
+        let mut head = [0; 17];
+        if from.peek(&mut head).await.is_ok() && head == *b"GET /raft/probing" {
+            break from;
+        }
+    };
+    drop(relay);
+    let mut to = tokio::net::TcpStream::connect(&b.url.host).await.unwrap();
+    tokio::spawn(async move { tokio::io::copy_bidirectional(&mut from, &mut to).await });
+    a.transport.send((1..=20).map(|index| response(1, 2, index)).collect());
+    assert_eq!(expect(&mut b, 20).await.len(), 20);
+}
+
+#[tokio::test]
 async fn answers_are_sent_though_the_sender_becomes_a_peer() {
     let mut a = node(1, 7).await;
     let b = node(2, 7).await;

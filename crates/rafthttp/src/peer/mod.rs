@@ -1,5 +1,6 @@
 //! One peer: the streams it dialled, the streams dialled to it, single POSTs and the probe.
 
+mod connections;
 mod pipeline;
 mod probe;
 mod reader;
@@ -20,6 +21,7 @@ use tokio::task::AbortHandle;
 
 use super::queue::Queue;
 use super::{Context, Outgoing, StepError, Stepping, wire};
+use connections::Connections;
 use pipeline::start_pipeline;
 use probe::probe_loop;
 use reader::read_loop;
@@ -131,6 +133,7 @@ struct Contact {
     context: Arc<Context>,
     id: MemberId,
     picker: Picker,
+    connections: Connections,
     active: Mutex<Option<Instant>>,
     warnings: LogLimiter,
     /// A snapshot is on its way.
@@ -145,6 +148,7 @@ impl Contact {
             context,
             id,
             picker: Picker::new(urls),
+            connections: Connections::default(),
             active: Mutex::default(),
             warnings: LogLimiter::new(WARN_INTERVAL),
             sending: AtomicBool::new(false),

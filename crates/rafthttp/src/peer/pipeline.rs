@@ -1,7 +1,4 @@
 //! Messages without a stream: single POSTs, a few at a time.
-//!
-//! Each worker keeps its connection for the next message, as etcd's do. A dial may need a slow name
-//! lookup and a TLS handshake, and this path carries all messages while a stream is broken.
 
 use std::io;
 use std::sync::Arc;
@@ -12,9 +9,8 @@ use hyper::body::Incoming;
 use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
-use tokio::time::timeout;
 
-use super::super::client::{self, Connection, dial, read_all, timed_out};
+use super::super::client::{self, read_all};
 use super::super::queue::{Queue, Room, cost, queue};
 use super::super::{PIPELINE_CONNECTIONS, PIPELINE_QUEUE_MAX, PIPELINE_TIMEOUT, wire};
 use super::{Contact, ERROR_TEXT_BYTES_MAX, precondition};
@@ -45,25 +41,14 @@ async fn pipeline_loop(
     rx: Arc<tokio::sync::Mutex<mpsc::Receiver<Message>>>,
     room: Room,
 ) {
-    let mut kept = None;
     loop {
         // An idle worker holds the lock until there is a message for it.
-        let next = async { rx.lock().await.recv().await };
-        // Nothing tests an idle connection, so it is trusted no longer than a silent stream.
-        let next = match kept {
-            Some(_) => timeout(contact.context.config.read_timeout, next).await,
-            None => Ok(next.await),
-        };
-        let Ok(next) = next else {
-            kept = None;
-            continue;
-        };
-        let Some(message) = next else { return };
+        let Some(message) = rx.lock().await.recv().await else { return };
         let cost = cost(&message);
         let body = message.encode_to_vec();
         drop(message);
         let bytes = body.len() as u64;
-        let posted = post(&contact, &mut kept, body.into()).await;
+        let posted = post(&contact, body.into()).await;
         let sink = &contact.context.sink;
         match &posted {
             Ok(()) => {
@@ -80,44 +65,24 @@ async fn pipeline_loop(
     }
 }
 
-/// Posts on the `kept` connection if that leads to the peer's current URL, and keeps the one that
-/// it used if the peer took the message.
-async fn post(
-    contact: &Contact,
-    kept: &mut Option<(Url, Connection)>,
-    body: Bytes,
-) -> io::Result<()> {
+async fn post(contact: &Contact, body: Bytes) -> io::Result<()> {
     let url = contact.picker.pick()?;
-    let open = kept.take().filter(|(to, _)| *to == url).map(|(_, connection)| connection);
-    let posted = post_url(contact, &url, open, body).await;
-    *kept = Some((url.clone(), posted.inspect_err(|_| contact.picker.unreachable(&url))?));
-    Ok(())
+    let posted = post_url(contact, &url, body).await;
+    if posted.is_err() {
+        contact.picker.unreachable(&url);
+    }
+    posted
 }
 
-/// Never sends twice: a forwarded proposal that arrived would be applied twice.
-async fn post_url(
-    contact: &Contact,
-    url: &Url,
-    open: Option<Connection>,
-    body: Bytes,
-) -> io::Result<Connection> {
+async fn post_url(contact: &Contact, url: &Url, body: Bytes) -> io::Result<()> {
     let config = &contact.context.config;
     let mut headers = wire::introduction(config);
     let kind = http::HeaderValue::from_static("application/protobuf");
     headers.insert(http::header::CONTENT_TYPE, kind);
     let request = client::request(Method::POST, url, "/raft", headers, body)?;
     let wait = PIPELINE_TIMEOUT + config.election_timeout;
-    let mut connection = match open.filter(|open| !open.sender.is_closed()) {
-        Some(open) => open,
-        None => dial(&config.connector, url, config.dial_timeout).await?,
-    };
-    let response = timeout(wait, async {
-        connection.sender.ready().await?;
-        connection.sender.send_request(request).await
-    });
-    let response = response.await.map_err(|_| timed_out("request"))?.map_err(io::Error::other)?;
-    verdict(contact, url, "/raft", response).await?;
-    Ok(connection)
+    let (response, connection) = contact.connections.send(config, url, request, wait).await?;
+    verdict(contact, url, "/raft", response).await.map(|()| connection.keep())
 }
 
 /// What the answer to a POST of a message says.

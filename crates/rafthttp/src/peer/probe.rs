@@ -10,7 +10,7 @@ use time::format_description::well_known::Rfc3339;
 use tokio::time::{MissedTickBehavior, interval_at};
 
 use super::super::PROBE_INTERVAL;
-use super::super::client::{self, exchange};
+use super::super::client;
 use super::Contact;
 use rusd_base::clock::{Clock, SystemClock};
 
@@ -47,14 +47,14 @@ async fn probe(contact: &Contact) -> io::Result<()> {
     let request = client::request(Method::GET, &url, "/raft/probing", headers, Bytes::new())?;
     let config = &contact.context.config;
     let asked = SystemClock.unix().as_secs_f64();
-    let (response, _connection) =
-        exchange(&config.connector, &url, request, config.dial_timeout, config.read_timeout)
-            .await?;
+    let (response, connection) =
+        contact.connections.send(config, &url, request, config.read_timeout).await?;
     match response.status() {
         StatusCode::OK => {
             let body =
                 client::read_all(response.into_body(), ANSWER_BYTES_MAX, config.read_timeout)
                     .await?;
+            connection.keep();
             if let Some(theirs) = time_in(&body) {
                 // It has read its clock at some moment between question and answer.
                 let nearest = theirs.max(asked).min(SystemClock.unix().as_secs_f64());
