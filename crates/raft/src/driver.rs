@@ -102,6 +102,8 @@ pub struct Driver<A: Archive> {
     acks_commits: bool,
     /// What [`Driver::report_refusal`] has cut off the election timeout, and has not passed yet.
     early_ticks: usize,
+    /// Counts the read indexes that peers have asked this member for as the leader.
+    peer_reads: u64,
 }
 
 impl<A: Archive> Driver<A> {
@@ -136,6 +138,7 @@ impl<A: Archive> Driver<A> {
             state_saved,
             acks_commits: false,
             early_ticks: 0,
+            peer_reads: 0,
         })
     }
 
@@ -258,7 +261,7 @@ impl<A: Archive> Driver<A> {
         Ok((theirs, matched(self.member).unwrap_or_default()))
     }
 
-    pub fn step(&mut self, message: Message) -> Result<(), Refused> {
+    pub fn step(&mut self, mut message: Message) -> Result<(), Refused> {
         let standing = self.standing();
         let log = &self.raw.raft.raft_log;
         let position = validate::Position {
@@ -278,6 +281,9 @@ impl<A: Archive> Driver<A> {
         if self.early_ticks > 0 && is_plain_vote_request(&message) {
             return Ok(());
         }
+        if standing.is_leader && message.get_msg_type() == MessageType::MsgReadIndex {
+            self.number_read(&mut message);
+        }
         self.fit_window(message.from);
         let is_empty_append = message.get_msg_type() == MessageType::MsgAppend
             && message.entries.is_empty()
@@ -290,6 +296,17 @@ impl<A: Archive> Driver<A> {
             self.drop_commit_ack();
         }
         Ok(())
+    }
+
+    /// Makes the context of a peer's read index unique, by a number that [`Driver::work`] takes off
+    /// the response. The crate tells heartbeats apart by that context, and etcd 3.5.17 repeats it
+    /// when it retries: a late response to the first heartbeat would confirm every read in between
+    /// (etcd#20418).
+    fn number_read(&mut self, request: &mut Message) {
+        self.peer_reads += 1;
+        for entry in &mut request.entries {
+            entry.data = [&entry.data[..], &self.peer_reads.to_be_bytes()].concat().into();
+        }
     }
 
     /// The index of a committed entry for which an append names another one. Raft rules that out,
@@ -479,9 +496,14 @@ impl<A: Archive> Driver<A> {
         }
         let mut ready = self.raw.ready();
         let (mut messages, mut later) = (ready.take_messages(), ready.take_persisted_messages());
-        for request in messages.iter_mut().chain(&mut later).filter(|it| is_plain_vote_request(it))
-        {
-            request.context = Bytes::from_static(EARLY_VOTE_CONTEXT);
+        for message in messages.iter_mut().chain(&mut later) {
+            if is_plain_vote_request(message) {
+                message.context = Bytes::from_static(EARLY_VOTE_CONTEXT);
+            } else if message.get_msg_type() == MessageType::MsgReadIndexResp {
+                for entry in &mut message.entries {
+                    entry.data.truncate(entry.data.len().saturating_sub(size_of::<u64>()));
+                }
+            }
         }
         let term = self.raw.raft.term;
         if term > self.saving.term {

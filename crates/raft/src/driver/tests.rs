@@ -293,6 +293,29 @@ fn a_leader_that_is_removed_goes_on_and_commits_nothing() {
     }
 }
 
+/// A follower of etcd 3.5.17 retries a read index under the same context (etcd#20418).
+#[test]
+fn a_repeated_read_context_lets_no_old_heartbeat_confirm_a_later_read() {
+    let mut nodes = led(3);
+    let sent = |node: &mut Driver<NoArchive>| {
+        let mut outside = Outside::default();
+        run(node, &mut outside);
+        outside.mail
+    };
+    nodes[1].read_index(7);
+    let request = sent(&mut nodes[1]);
+    deliver(&mut nodes, request.clone());
+    let heartbeats = sent(&mut nodes[0]);
+    deliver(&mut nodes, heartbeats);
+    let (prompt, late) = (sent(&mut nodes[1]), sent(&mut nodes[2]));
+    deliver(&mut nodes, prompt);
+    let response = sent(&mut nodes[0]);
+    assert_eq!(response[0].entries, request[0].entries, "the follower gets its own context");
+    nodes[0].read_index(8);
+    deliver(&mut nodes, [request, late].concat());
+    assert_eq!(run(&mut nodes[0], &mut Outside::default()).read_states, []);
+}
+
 /// The crate would answer at once, because the other is the only voter.
 #[test]
 fn a_leader_that_is_removed_from_two_answers_no_read() {
