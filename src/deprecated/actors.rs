@@ -7,12 +7,12 @@ use crate::actors::compactor::Compactor;
 use crate::actors::corruption::{AskHash, Corruption, HashChecker, Intervals};
 use crate::actors::defragment::Defragmenter;
 use crate::actors::disk_keeper::{DiskKeeper, DiskKeeperLinks};
-use crate::actors::lease_keeper::{LeaseHandle, LeaseKeeper, Terms, ToLeaseKeeper};
+use crate::actors::lease_keeper::{LeaseHandle, LeaseKeeper, LeaseState, Terms, ToLeaseKeeper};
 use crate::actors::mailbox::Mailbox;
 use crate::actors::raft::queue::RequestReceiver;
 use crate::actors::raft::{RaftActor, RaftFiles, RaftLinks, RaftTiming, RetentionConfig, ToRaft};
 use crate::actors::store::{Pace, SnapshotParts, StoreActor, StoreHandle, StoreLinks, ToStore};
-use crate::actors::watch_hub::WatchHub;
+use crate::actors::watch_hub::{WatchHub, WatchState};
 use actix::Recipient;
 use rusd_base::backpressure::WatchPool;
 use rusd_base::clock::Clock;
@@ -112,7 +112,8 @@ impl LeaseKeeper {
         shared: Arc<Published>,
         clock: Arc<dyn Clock>,
     ) -> LeaseKeeper {
-        LeaseKeeper::resume(leases, terms, renewals, shared.raft_with(clock, RaftTiming::DEFAULT))
+        let raft = shared.raft_with(clock, RaftTiming::DEFAULT);
+        LeaseKeeper(LeaseState::new(leases, terms, renewals, raft))
     }
 }
 
@@ -125,7 +126,7 @@ impl WatchHub {
         pool: Arc<WatchPool>,
         pacer: Arc<BulkPacer>,
     ) -> WatchHub {
-        WatchHub::empty(reader, StoreHandle::new(store), pool, pacer)
+        WatchHub { state: WatchState::new(reader, StoreHandle::new(store), pool), pacer }
     }
 }
 

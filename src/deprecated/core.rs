@@ -78,11 +78,9 @@ impl Core {
                 keeper: LeaseHandle::new(self.lease_keeper.clone()),
                 leases: self.leases.clone(),
                 renewals: self.renewals.clone(),
-                leader: leader.clone(),
+                raft: raft.clone(),
             },
             cluster: ClusterAdmin {
-                raft: raft.clone(),
-                shared: self.shared.state.clone(),
                 leader,
                 transport: self.transport.clone(),
                 strict_reconfig,

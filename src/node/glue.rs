@@ -1,11 +1,10 @@
 //! The small adapters between layers that do not know each other.
 
-use crate::actors::disk_keeper::ToDiskKeeper;
+use crate::actors::disk_keeper::DiskHandle;
 use crate::actors::raft::{RaftHandle, ToRaft};
 use crate::actors::shutdown::{ShutdownHandle, ShutdownReason};
 use crate::node::boot;
 use crate::node::join::Ask;
-use actix::Recipient;
 use rusd_base::ids::{ClusterId, MemberId};
 use rusd_base::url::Url;
 use rusd_cluster::members::Member;
@@ -85,7 +84,7 @@ impl Ask for AskPeers {
 pub struct Sink {
     raft: RaftHandle,
     shutdown: ShutdownHandle,
-    disk_keeper: OnceLock<Recipient<ToDiskKeeper>>,
+    disk_keeper: OnceLock<DiskHandle>,
     v2_deprecation: V2Deprecation,
     /// Messages are dropped until the histories of the peers were compared.
     is_open: AtomicBool,
@@ -113,7 +112,7 @@ impl Sink {
     }
 
     /// From now on DiskKeeper hears of snapshots that do not fit.
-    pub fn connect_disk_keeper(&self, keeper: Recipient<ToDiskKeeper>) {
+    pub fn connect_disk_keeper(&self, keeper: DiskHandle) {
         let first = self.disk_keeper.set(keeper).is_ok();
         assert!(first, "DiskKeeper is connected once");
     }
@@ -173,7 +172,7 @@ impl RaftSink for Sink {
 
     fn snapshot_too_large(&self, bytes: u64) {
         if let Some(keeper) = self.disk_keeper.get() {
-            let _ = keeper.try_send(ToDiskKeeper::SnapshotTooLarge(bytes));
+            keeper.snapshot_too_large(bytes);
         }
     }
 

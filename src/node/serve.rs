@@ -1,6 +1,5 @@
 //! Listeners: what is served where, and the line that says so.
 
-use crate::actors::disk_keeper::ToDiskKeeper;
 use crate::actors::handle::LocalNode;
 use crate::actors::shutdown::{ShutdownHandle, ShutdownReason};
 use crate::gateway::{self, Gateway};
@@ -168,7 +167,7 @@ pub fn peers(
     let stores = stores::router(member.stores.clone(), move |asked| store.answer_peer(asked));
     let keeper = member.disk_keeper.clone();
     let disks = disk_notice::router(core.transport.clone(), move |id, is_full| {
-        let _ = keeper.try_send(ToDiskKeeper::Peer { id, is_full });
+        keeper.peer_notice(id, is_full);
     });
     let pages = http::peer_router(core.clone(), hash);
     let history = member.history.clone();

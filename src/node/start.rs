@@ -7,11 +7,11 @@ use crate::actors::checkpointer::{self, ActorHost, CheckpointerHandle, Trigger};
 use crate::actors::compactor::Compactor;
 use crate::actors::corruption::{self, Corruption, HashChecker};
 use crate::actors::defragment::Defragmenter;
-use crate::actors::disk_keeper::{DiskKeeper, DiskKeeperLinks, MemberFiles, ToDiskKeeper};
+use crate::actors::disk_keeper::{DiskHandle, DiskKeeper, DiskKeeperLinks, MemberFiles};
 use crate::actors::handle::{ClusterAdmin, LeaderClient, Lessor, LocalNode, V2Tree};
 use crate::actors::history_guard::HistoryGuard;
 use crate::actors::ids::Ids;
-use crate::actors::lease_keeper::{self, LeaseHandle, LeaseKeeper};
+use crate::actors::lease_keeper::{self, LeaseHandle, LeaseKeeper, LeaseState};
 use crate::actors::mailbox::Mailbox;
 use crate::actors::node_state::{
     NodeState, PublishedDisk, PublishedLifecycle, Publisher, Publishers,
@@ -22,13 +22,13 @@ use crate::actors::raft::{
 use crate::actors::rt;
 use crate::actors::shutdown::{ShutdownHandle, ShutdownReason};
 use crate::actors::store::{self, StoreActor, StoreHandle, StoreLinks};
-use crate::actors::watch_hub::{WatchHandle, WatchHub};
+use crate::actors::watch_hub::{WatchHandle, WatchHub, WatchState};
 use crate::grpc::Reads;
 use crate::grpc::activity::{Activity, ActivityConfig};
 use crate::grpc::admission::{Admission, AdmissionConfig};
 use crate::node::boot::{self, Booted};
 use crate::node::glue::{self, Sink};
-use actix::{Actor, AsyncContext as _, Recipient};
+use actix::{Actor, AsyncContext as _};
 use actix_rt::ArbiterHandle;
 use rusd_base::backpressure::WatchPool;
 use rusd_base::clock::{Clock, SystemClock};
@@ -71,7 +71,7 @@ pub struct Member {
     /// What gRPC's health service says of the whole member.
     pub serving: Arc<watch::Sender<bool>>,
     pub store: StoreHandle,
-    pub disk_keeper: Recipient<ToDiskKeeper>,
+    pub disk_keeper: DiskHandle,
     pub stores: Arc<Stores>,
     pub checkpointing: checkpointer::Running,
     pub engine: Current,
@@ -277,10 +277,8 @@ pub async fn start(
     };
     let leader = LeaderClient { raft: base.raft.clone(), pool: Pool::new(base.connector) };
     let core = LocalNode {
-        lessor: Lessor { keeper: lease_keeper, leases, renewals, leader: leader.clone() },
+        lessor: Lessor { keeper: lease_keeper, leases, renewals, raft: base.raft.clone() },
         cluster: ClusterAdmin {
-            raft: base.raft.clone(),
-            shared: base.shared,
             leader,
             transport: transport.clone(),
             strict_reconfig: config.strict_reconfig_check,
@@ -322,17 +320,12 @@ pub async fn start(
 /// Publishes the recovered state, before any actor runs.
 fn publish(booted: &Booted) -> Publishers {
     let publishers = Publishers::new(booted.member, booted.cluster_id);
-    let (machine, store) = (&booted.state.machine, &publishers.store);
-    store.publish_members(booted.state.cluster.members().clone());
-    store.publish_alarms(machine.alarms());
-    store.publish_downgrade(machine.downgrade().map(str::to_owned));
-    store.publish_auth(machine.auth_reader());
-    store.publish_loss(machine.damage().map(|damage| damage.0.clone()));
+    let store = &publishers.store;
+    store.publish_recovered(&booted.state, booted.applied, booted.applied_term);
     // The entries before the snapshot were not read, so any of them may be outdated.
     let outdated = booted.snapshot_index.max(booted.newest_v2).max(booted.newest_limited_change);
     store.publish_outdated(outdated);
     store.publish_version_fell(booted.version_fell_at);
-    store.publish_applied(booted.applied, booted.applied_term);
     publishers.wal.publish_synced(booted.applied, 0);
     publishers
 }
@@ -400,7 +393,7 @@ impl Base<'_> {
         let (raft, clock) = (self.raft.clone(), self.clock.clone());
         let listener = Arc::new(move |expired| activity.lease_expired(expired));
         let keeper = rt::supervise(thread, clock, move || {
-            LeaseKeeper::resume(&leases, terms, renewals.clone(), raft.clone())
+            LeaseKeeper(LeaseState::new(&leases, terms, renewals.clone(), raft.clone()))
                 .with_listener(listener.clone())
         });
         LeaseHandle::new(keeper.recipient())
@@ -475,13 +468,14 @@ impl Base<'_> {
         spare: Arc<Spare>,
         transport: &Transport,
         files: MemberFiles,
-    ) -> Recipient<ToDiskKeeper> {
+    ) -> DiskHandle {
         let (shared, shutdown, clock) =
             (Arc::new(state), self.shutdown.clone(), self.clock.clone());
         let deps =
             DiskKeeperLinks { dir, spare, shared, shutdown, transport: transport.clone(), clock };
         let make = move || DiskKeeper::linked(deps.clone()).with_files(files.clone());
-        rt::supervise(&rt::named_thread("disk-keeper"), self.clock.clone(), make).recipient()
+        let keeper = rt::supervise(&rt::named_thread("disk-keeper"), self.clock.clone(), make);
+        DiskHandle(keeper.recipient())
     }
 
     fn pace(&self) -> store::Pace {
@@ -508,8 +502,8 @@ impl Base<'_> {
         let (reader, store) = (self.reader.clone(), store.clone());
         let of_hub = pool.clone();
         let hub = rt::supervise(&rt::named_thread("watch-hub"), self.clock.clone(), move || {
-            let (pool, pacer) = (of_hub.clone(), pacer.clone());
-            WatchHub::empty(reader.clone(), store.clone(), pool, pacer)
+            let state = WatchState::new(reader.clone(), store.clone(), of_hub.clone());
+            WatchHub { state, pacer: pacer.clone() }
         });
         (admission, WatchHandle::new(hub, pool))
     }

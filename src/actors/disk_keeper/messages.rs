@@ -3,7 +3,7 @@
 use actix::Message;
 use rusd_base::ids::MemberId;
 
-/// Messages for DiskKeeper. They are sent with `try_send`, since each is repeated while it holds.
+/// A message for DiskKeeper.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub enum ToDiskKeeper {

@@ -7,28 +7,30 @@
 //!
 //! DEVIATION: etcd exits when its disk is full.
 
+mod handle;
 pub(crate) mod messages;
+pub(crate) mod state;
 mod surplus;
 
 #[doc(hidden)]
 #[allow(deprecated)]
 pub use crate::deprecated::actors::DiskKeeperDeps;
-pub(crate) use messages::ToDiskKeeper;
+pub(crate) use handle::DiskHandle;
 pub(crate) use surplus::MemberFiles;
 
+use self::messages::ToDiskKeeper;
+use self::state::ClusterDisks;
 use crate::actors::node_state::{PublishedDisk, Publisher};
 use crate::actors::rt::{Handles, Life, Restartable};
 use crate::actors::shutdown::{ShutdownHandle, ShutdownReason};
 use rusd_base::clock::Clock;
-use rusd_base::ids::MemberId;
 use rusd_base::pinned_path;
-use rusd_cluster::space::{DiskState, DiskStatus};
+use rusd_cluster::space::DiskState;
 use rusd_obs::metrics::metrics;
 use rusd_rafthttp::Transport;
 use rusd_rafthttp::disk_notice::DiskNotifier;
 use rusd_storage::space::{self, RESERVE_MARGINS, RESUME_MARGINS};
 use rusd_storage::wal::{MissingSegment, Spare};
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -38,12 +40,6 @@ use surplus::Surplus;
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Between two checks that the WAL's segments are still there.
 const SEGMENT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// How often a full member repeats its notice, and how long its peers believe one.
-const NOTICE_INTERVAL: Duration = Duration::from_millis(500);
-const NOTICE_LIFETIME: Duration = Duration::from_secs(3);
-/// After a start, a full member counts on peers that are not connected yet for this long. They
-/// connect one by one, and with the first alone the quorum would seem to need this member.
-const PEER_CONNECT_TIME: Duration = Duration::from_secs(2);
 /// How long a snapshot that did not fit keeps the disk counted as full. After that the leader may
 /// try again, since its store may have shrunk.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(60);
@@ -68,12 +64,7 @@ pub(crate) struct DiskKeeperLinks {
 pub struct DiskKeeper {
     deps: DiskKeeperLinks,
     notifier: DiskNotifier,
-    own: DiskState,
-    started_at: Instant,
-    /// When peers were last notified.
-    notified_at: Option<Instant>,
-    /// When each full peer last said so. Only members can, and old entries are dropped.
-    full_peers: BTreeMap<MemberId, Instant>,
+    disks: ClusterDisks,
     /// Bytes of a leader's snapshot that did not fit, and when.
     rejected_snapshot: Option<(u64, Instant)>,
     surplus: Option<Surplus>,
@@ -85,10 +76,7 @@ impl DiskKeeper {
     pub(crate) fn linked(deps: DiskKeeperLinks) -> DiskKeeper {
         DiskKeeper {
             notifier: DiskNotifier::new(deps.transport.clone()),
-            own: if deps.shared.is_disk_full() { DiskState::Full } else { DiskState::HasSpace },
-            started_at: deps.clock.now(),
-            notified_at: None,
-            full_peers: BTreeMap::new(),
+            disks: ClusterDisks::new(deps.shared.clone(), deps.clock.now()),
             rejected_snapshot: None,
             surplus: None,
             short_since: None,
@@ -126,17 +114,15 @@ impl DiskKeeper {
 
     fn check(&mut self, life: &mut Life<'_, Self>) {
         let (now, was_full) = (self.deps.clock.now(), self.deps.shared.is_disk_full());
-        self.own = self.measure(now, was_full);
-        let is_full = self.own != DiskState::HasSpace;
+        let own = self.measure(now, was_full);
+        let is_full = own != DiskState::HasSpace;
         metrics().disk_full.set(is_full.into());
         if is_full && !was_full {
             tracing::error!(dir = %self.deps.dir.display(), "no space left on device");
         } else if was_full && !is_full {
             tracing::warn!("the disk has room again");
         }
-        let is_due = self.notified_at.is_none_or(|at| now - at >= NOTICE_INTERVAL);
-        if is_full != was_full || is_full && is_due {
-            self.notified_at = Some(now);
+        if self.disks.measured(own, now) {
             self.notifier.notify(self.deps.shared.store.members().iter(), is_full);
         }
         self.publish(now);
@@ -163,37 +149,7 @@ impl DiskKeeper {
     }
 
     fn publish(&mut self, now: Instant) {
-        let DiskKeeperLinks { shared, transport, .. } = &self.deps;
-        self.full_peers.retain(|_, at| now - *at < NOTICE_LIFETIME);
-        let awaits_peers =
-            self.own != DiskState::HasSpace && now < self.started_at + PEER_CONNECT_TIME;
-        let status = DiskStatus::of(&shared.store.members(), shared.member_id, |id| {
-            match (transport.active_since(id), self.full_peers.get(&id)) {
-                _ if id == shared.member_id => self.own,
-                (None, _) if awaits_peers => DiskState::HasSpace,
-                (None, _) => DiskState::Unknown,
-                // A notice from before the connection may be of the peer's previous process.
-                (Some(since), Some(at)) if *at >= since => DiskState::Full,
-                (Some(_), _) => DiskState::HasSpace,
-            }
-        });
-        let (before, quorum) = (Arc::clone(&shared.disk.status()), status.quorum());
-        if status != *before {
-            log_change(&before, &status);
-            shared.publish_status(status);
-        }
-        shared.report_space(self.own, quorum);
-    }
-}
-
-fn log_change(before: &DiskStatus, after: &DiskStatus) {
-    match (before.needed.first(), after.needed.first()) {
-        (None, Some(id)) => tracing::error!(
-            "full-member-id" = %id,
-            "the quorum needs a member whose disk is full: puts are refused until it has space"
-        ),
-        (Some(_), None) => tracing::info!("the quorum no longer needs a member whose disk is full"),
-        _ => {}
+        self.disks.publish(now, |peer| self.deps.transport.active_since(peer));
     }
 }
 
@@ -210,8 +166,7 @@ impl Handles<ToDiskKeeper> for DiskKeeper {
     fn handle(&mut self, message: ToDiskKeeper, _: &mut Life<'_, Self>) {
         let now = self.deps.clock.now();
         match message {
-            ToDiskKeeper::Peer { id, is_full: true } => drop(self.full_peers.insert(id, now)),
-            ToDiskKeeper::Peer { id, is_full: false } => drop(self.full_peers.remove(&id)),
+            ToDiskKeeper::Peer { id, is_full } => self.disks.notified(id, is_full, now),
             ToDiskKeeper::SnapshotTooLarge(bytes) => self.rejected_snapshot = Some((bytes, now)),
         }
         self.publish(now);

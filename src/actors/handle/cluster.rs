@@ -3,7 +3,6 @@
 
 use super::LeaderClient;
 use crate::actors::node_state::NodeState;
-use crate::actors::raft::RaftHandle;
 use rusd_base::error::{Error, Result};
 use rusd_base::ids::MemberId;
 use rusd_cluster::identity;
@@ -14,7 +13,6 @@ use rusd_pb::etcdserverpb as rpc;
 use rusd_pb::raftpb::ConfChange;
 use rusd_rafthttp::Transport;
 use rusd_state::apply::Reply;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// What of the leader's log a learner must have to become a voter, as a fraction (etcd v3.5.17
@@ -39,8 +37,6 @@ pub fn promotion_failure(error: Error) -> &'static str {
 /// Changes the members of the cluster, and its leader.
 #[derive(Clone)]
 pub struct ClusterAdmin {
-    pub raft: RaftHandle,
-    pub shared: Arc<NodeState>,
     pub leader: LeaderClient,
     pub transport: Transport,
     /// `--strict-reconfig-check`.
@@ -52,17 +48,22 @@ pub struct ClusterAdmin {
 /// Changes go through the log, each under the request timeout. The answers hold all members after
 /// the change, in ascending id order. While a change is under way the next one waits.
 impl ClusterAdmin {
+    fn state(&self) -> &NodeState {
+        self.leader.raft.state()
+    }
+
     fn reach(&self, id: MemberId) -> Reach {
-        if self.shared.disk.status().is_down(id) {
+        if self.state().disk.status().is_down(id) {
             return Reach::Down;
         }
-        if id == self.shared.member_id {
+        if id == self.state().member_id {
             return Reach::Connected;
         }
         match self.transport.active_since(id) {
             None => Reach::Down,
             Some(since)
-                if self.raft.clock().now().saturating_duration_since(since) > CONNECTED_FOR =>
+                if self.leader.raft.clock().now().saturating_duration_since(since)
+                    > CONNECTED_FOR =>
             {
                 Reach::Connected
             }
@@ -75,10 +76,10 @@ impl ClusterAdmin {
         if !self.strict_reconfig {
             return Ok(());
         }
-        let checked = rule(&self.shared.store.members());
+        let checked = rule(&self.state().store.members());
         if let Err(error) = checked {
             tracing::warn!(
-                "local-member-id" = %self.shared.member_id,
+                "local-member-id" = %self.state().member_id,
                 ?error,
                 "rejecting {what} request; not enough healthy members"
             );
@@ -89,9 +90,9 @@ impl ClusterAdmin {
     /// Has raft take a change, and waits until it has.
     async fn configure(&self, change: ConfChange) -> Result<Vec<rpc::Member>> {
         let (kind, node) = (change.change_type, MemberId(change.node_id));
-        let reply = self.raft.change_members(change).await?;
+        let reply = self.leader.raft.change_members(change).await?;
         tracing::info!(
-            "local-member-id" = %self.shared.member_id,
+            "local-member-id" = %self.state().member_id,
             "raft-conf-change" = members::change_name(kind),
             "raft-conf-change-node-id" = %node,
             "applied a configuration change through raft"
@@ -114,12 +115,12 @@ impl ClusterAdmin {
         self.check("member add", |members| {
             reconfig::may_add(members, is_learner, |id| self.reach(id))
         })?;
-        let id = identity::later_member_id(&peer_urls, self.raft.clock().unix().as_secs()).0;
+        let id = identity::later_member_id(&peer_urls, self.leader.raft.clock().unix().as_secs()).0;
         let member = Member { id, peer_urls, is_learner, ..Member::default() };
         let change = members::add_change(&member);
         if self.exceeds_max_learners(&change) {
             // This member's view may be stale; a rejection must not be.
-            self.raft.linearizable_read().await?;
+            self.leader.raft.linearizable_read().await?;
             if self.exceeds_max_learners(&change) {
                 return Err(Error::TooManyLearners);
             }
@@ -130,7 +131,7 @@ impl ClusterAdmin {
     /// Whether apply would reject the change here for `--max-learners`. Such a change is kept out
     /// of the log, where a member with a higher limit would accept it.
     fn exceeds_max_learners(&self, change: &ConfChange) -> bool {
-        let mut members = Members::clone(&self.shared.store.members());
+        let mut members = Members::clone(&self.state().store.members());
         members.apply_within(change, self.max_learners) == Err(Rejected::TooManyLearners)
     }
 
@@ -150,7 +151,7 @@ impl ClusterAdmin {
     ) -> Result<Vec<rpc::Member>> {
         // Apply takes from the change whether it is a learner.
         let is_learner =
-            self.shared.store.members().get(id).is_some_and(|member| member.is_learner);
+            self.state().store.members().get(id).is_some_and(|member| member.is_learner);
         let member = Member { id: id.0, peer_urls, is_learner, ..Member::default() };
         self.configure(members::update_change(&member)).await
     }
@@ -158,8 +159,8 @@ impl ClusterAdmin {
     /// As the leader. `NotLeader` if this member is not, since only the leader knows how far the
     /// learner is.
     async fn promote_here(&self, id: MemberId) -> Result<Vec<rpc::Member>> {
-        let (theirs, own) = self.raft.progress(id)?.await.unwrap_or(Err(Error::Stopped))?;
-        if !is_ready(theirs, own) || self.shared.disk.status().is_down(id) {
+        let (theirs, own) = self.leader.raft.progress(id)?.await.unwrap_or(Err(Error::Stopped))?;
+        if !is_ready(theirs, own) || self.state().disk.status().is_down(id) {
             return Err(Error::LearnerNotReady);
         }
         self.check("member promote", reconfig::may_promote)?;
@@ -205,37 +206,37 @@ impl ClusterAdmin {
     /// Hands leadership to another voter and waits until it leads (etcd v3.5.17 `server.go`
     /// MoveLeader, which waits as long as its caller does; this gives up after a request timeout).
     pub async fn move_leader(&self, to: MemberId) -> Result<()> {
-        if !self.shared.raft.standing().is_leader {
+        if !self.state().raft.standing().is_leader {
             return Err(Error::NotLeader);
         }
-        let members = self.shared.store.members();
+        let members = self.state().store.members();
         if members.get(to).is_none_or(|member| member.is_learner) {
             return Err(Error::BadLeaderTransferee);
         }
-        self.transfer_within(to, self.raft.request_timeout()).await
+        self.transfer_within(to, self.leader.raft.request_timeout()).await
     }
 
     async fn transfer_within(&self, to: MemberId, timeout: Duration) -> Result<()> {
-        let local = self.shared.member_id;
-        let begun = self.raft.clock().now();
+        let local = self.state().member_id;
+        let begun = self.leader.raft.clock().now();
         tracing::info!(
             "local-member-id" = %local,
             "current-leader-member-id" = %local,
             "transferee-member-id" = %to,
             "leadership transfer starting"
         );
-        self.raft.transfer_leadership(to)?;
-        while self.shared.raft.standing().leader != to {
-            if self.raft.clock().now().saturating_duration_since(begun) >= timeout {
+        self.leader.raft.transfer_leadership(to)?;
+        while self.state().raft.standing().leader != to {
+            if self.leader.raft.clock().now().saturating_duration_since(begun) >= timeout {
                 return Err(Error::TimeoutLeaderTransfer);
             }
-            tokio::time::sleep(self.raft.timing().tick_interval).await;
+            tokio::time::sleep(self.leader.raft.timing().tick_interval).await;
         }
         tracing::info!(
             "local-member-id" = %local,
             "old-leader-member-id" = %local,
             "new-leader-member-id" = %to,
-            took = ?self.raft.clock().now().saturating_duration_since(begun),
+            took = ?self.leader.raft.clock().now().saturating_duration_since(begun),
             "leadership transfer finished"
         );
         Ok(())
@@ -245,8 +246,8 @@ impl ClusterAdmin {
     /// others need no election (etcd v3.5.17 `server.go` TransferLeadership). It waits no longer
     /// than one election, after which raft gives up: a stop may take two in all.
     pub async fn transfer_before_stop(&self) {
-        let local = self.shared.member_id;
-        let standing = self.shared.raft.standing();
+        let local = self.state().member_id;
+        let standing = self.state().raft.standing();
         if !standing.is_leader {
             tracing::info!(
                 "local-member-id" = %local,
@@ -255,7 +256,7 @@ impl ClusterAdmin {
             );
             return;
         }
-        let voters = self.shared.store.members().conf_state().voters;
+        let voters = self.state().store.members().conf_state().voters;
         if voters.len() < 2 {
             tracing::info!(
                 "local-member-id" = %local,
@@ -264,12 +265,14 @@ impl ClusterAdmin {
             );
             return;
         }
-        let disk = self.shared.disk.status();
+        let disk = self.state().disk.status();
         let others =
             voters.into_iter().map(MemberId).filter(|id| *id != local && !disk.is_down(*id));
         let reachable = others.filter_map(|id| Some((self.transport.active_since(id)?, id)));
         let outcome = match reachable.min() {
-            Some((_, to)) => self.transfer_within(to, self.raft.timing().election_timeout).await,
+            Some((_, to)) => {
+                self.transfer_within(to, self.leader.raft.timing().election_timeout).await
+            }
             None => Err(Error::Unhealthy),
         };
         if let Err(error) = outcome {

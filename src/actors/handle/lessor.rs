@@ -2,6 +2,7 @@
 
 use super::LeaderClient;
 use crate::actors::lease_keeper::LeaseHandle;
+use crate::actors::raft::RaftHandle;
 use rusd_base::error::{Error, Result};
 use rusd_base::ids::LeaseId;
 use rusd_obs::metrics::metrics;
@@ -18,48 +19,51 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 const QUIET_TICKS_MAX: u32 = 3;
 
 /// The lease calls that do not go through the log.
+#[derive(Clone)]
 pub struct Lessor {
     pub keeper: LeaseHandle,
     pub leases: LeaseReader,
     /// The deadlines of live leases, which a renewal extends without a message.
     pub renewals: Arc<Renewals>,
-    pub leader: LeaderClient,
+    pub raft: RaftHandle,
 }
 
 impl Lessor {
     /// Returns the new TTL in seconds, or `LeaseNotFound`.
-    pub async fn renew(&self, id: LeaseId) -> Result<i64> {
+    pub async fn renew(&self, id: LeaseId, leader: &LeaderClient) -> Result<i64> {
         let attempt = || async {
             match self.renew_here(id).await {
                 Err(Error::NotLeader) => {
-                    unless_lost(self.leader.pool.renew(&self.leader.urls()?, id.0).await)
+                    unless_lost(leader.pool.renew(&leader.urls()?, id.0).await)
                 }
                 result => Some(result),
             }
         };
-        self.leader.retry(attempt).await
+        leader.retry(attempt).await
     }
 
     pub async fn time_to_live(
         &self,
         request: rpc::LeaseTimeToLiveRequest,
+        leader: &LeaderClient,
     ) -> Result<rpc::LeaseTimeToLiveResponse> {
         let attempt = || async {
             match self.time_to_live_here(request).await {
                 Err(Error::NotLeader) => {
-                    unless_lost(self.leader.pool.time_to_live(&self.leader.urls()?, request).await)
+                    unless_lost(leader.pool.time_to_live(&leader.urls()?, request).await)
                 }
                 result => Some(result),
             }
         };
-        self.leader.retry(attempt).await
+        leader.retry(attempt).await
     }
 
-    async fn renew_here(&self, id: LeaseId) -> Result<i64> {
+    /// As [`Lessor::renew`], but `NotLeader` on a follower.
+    pub async fn renew_here(&self, id: LeaseId) -> Result<i64> {
         self.require_leadership(id).await?;
         // The table is the first to know that a lease is revoked.
         if let Some(ttl) = self.leases.get(id)
-            && self.renewals.renew(id, ttl, self.leader.raft.clock().now())
+            && self.renewals.renew(id, ttl, self.raft.clock().now())
         {
             metrics().lease_renewed.inc();
             return Ok(ttl);
@@ -80,7 +84,7 @@ impl Lessor {
 
     /// `NotLeader` unless this member may answer for the lease.
     async fn require_leadership(&self, id: LeaseId) -> Result<()> {
-        let (raft, state) = (&self.leader.raft, self.leader.raft.state());
+        let (raft, state) = (&self.raft, self.raft.state());
         // A leader that cannot serve is about to transfer its leadership.
         if !state.raft.standing().is_leader || state.require_active().is_err() {
             return Err(Error::NotLeader);

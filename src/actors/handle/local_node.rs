@@ -67,14 +67,14 @@ impl Node for LocalNode {
     }
 
     fn lease_renew(&self, id: i64) -> Answer<'_, Result<i64>> {
-        Box::pin(self.lessor.renew(LeaseId(id)))
+        Box::pin(self.lessor.renew(LeaseId(id), &self.cluster.leader))
     }
 
     fn lease_time_to_live(
         &self,
         request: rpc::LeaseTimeToLiveRequest,
     ) -> Answer<'_, Result<rpc::LeaseTimeToLiveResponse>> {
-        Box::pin(self.lessor.time_to_live(request))
+        Box::pin(self.lessor.time_to_live(request, &self.cluster.leader))
     }
 
     fn leases(&self) -> Answer<'_, Vec<i64>> {

@@ -5,7 +5,7 @@ mod cluster;
 mod downgrade;
 mod leader;
 pub mod lease;
-mod lessor;
+pub(crate) mod lessor;
 mod local_node;
 mod node;
 mod response_pacer;

@@ -125,7 +125,7 @@ pub struct Watching {
     /// Taken out of the channel behind events that it could not be joined to.
     held: Option<Notice>,
     buffer: Arc<StreamBuffer>,
-    pacer: ResponsePacer,
+    pacer: Option<ResponsePacer>,
     /// Until then notices gather in the channel.
     paused_until: Option<Instant>,
 }
@@ -133,13 +133,19 @@ pub struct Watching {
 impl Watching {
     /// Opens a stream.
     pub fn open(stream: StreamId, tell: Tell, pool: Arc<WatchPool>) -> Watching {
-        let (sender, notices) = mpsc::unbounded_channel();
-        let buffer = Arc::new(StreamBuffer::new(WATCH_STREAM_RESPONSES_MAX, pool));
+        let mut watching =
+            Watching::unpaced(stream, tell, StreamBuffer::new(WATCH_STREAM_RESPONSES_MAX, pool));
+        watching.pacer = Some(ResponsePacer::default());
+        watching
+    }
+
+    /// Opens a stream that never waits for events to gather, and so reads no clock.
+    pub(crate) fn unpaced(stream: StreamId, tell: Tell, buffer: StreamBuffer) -> Watching {
+        let ((sender, notices), buffer) = (mpsc::unbounded_channel(), Arc::new(buffer));
         let outlet = Outlet { notices: sender, buffer: buffer.clone(), client: Client::default() };
         tell(Request { stream, ask: Ask::Open(outlet) });
         metrics().watch_streams.inc();
-        let pacer = ResponsePacer::default();
-        Watching { stream, tell, notices, held: None, buffer, pacer, paused_until: None }
+        Watching { stream, tell, notices, held: None, buffer, pacer: None, paused_until: None }
     }
 
     /// The stream's number, unlike that of any other of this member's life.
@@ -212,8 +218,11 @@ impl Watching {
         delivery.join(later);
         let events = events_in(&delivery);
         // A wait helps only if the same watchers get one event after another, and have room.
-        if events >= 2 * delivery.items.len() && bytes < WATCH_JOIN_BYTES_MAX {
-            self.paused_until = self.pacer.record(delivery.items.len(), SystemClock.now());
+        if events >= 2 * delivery.items.len()
+            && bytes < WATCH_JOIN_BYTES_MAX
+            && let Some(pacer) = &mut self.pacer
+        {
+            self.paused_until = pacer.record(delivery.items.len(), SystemClock.now());
         }
         metrics().pending_events.sub(events as i64);
         metrics().events.inc_by(events as u64);

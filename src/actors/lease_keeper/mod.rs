@@ -10,32 +10,48 @@
 //! An earlier leader may still be renewing leases. `predecessor.rs` tracks for how long.
 
 pub(crate) mod expiries;
-mod handle;
+pub(crate) mod handle;
 pub(crate) mod messages;
 mod predecessor;
-mod state;
+pub(crate) mod state;
 
 pub(crate) use handle::LeaseHandle;
 pub(crate) use messages::ToLeaseKeeper;
-pub use state::{CHECKPOINT_INTERVAL, LeaseKeeper, Terms};
+pub(crate) use state::LeaseState;
+pub use state::{CHECKPOINT_INTERVAL, Terms};
 
+use crate::actors::handle::lease::ExpiryListener;
 use crate::actors::rt::{Handles, Life, Restartable};
-use std::time::Duration;
 
-fn arm_timer(delay: Duration, life: &mut Life<'_, LeaseKeeper>) {
-    life.later(delay, |keeper, life| arm_timer(keeper.on_timer(), life));
+/// See the module.
+pub struct LeaseKeeper(pub(crate) LeaseState);
+
+impl LeaseKeeper {
+    /// Reports each lease that this member expires to `listener`.
+    pub fn with_listener(mut self, listener: ExpiryListener) -> LeaseKeeper {
+        self.0.set_listener(listener);
+        self
+    }
+
+    fn on_timer(&mut self, life: &mut Life<'_, Self>) {
+        life.later(self.0.on_timer(), LeaseKeeper::on_timer);
+    }
 }
 
 impl Restartable for LeaseKeeper {
     const NAME: &'static str = "LeaseKeeper";
 
+    fn inherit(&mut self, panicked: LeaseKeeper) {
+        self.0.inherit(&panicked.0);
+    }
+
     fn started(&mut self, life: &mut Life<'_, Self>) {
-        arm_timer(state::EXPIRY_INTERVAL, life);
+        life.later(state::EXPIRY_INTERVAL, LeaseKeeper::on_timer);
     }
 }
 
 impl Handles<ToLeaseKeeper> for LeaseKeeper {
     fn handle(&mut self, message: ToLeaseKeeper, _: &mut Life<'_, Self>) {
-        self.receive(message);
+        self.0.receive(message);
     }
 }

@@ -17,7 +17,7 @@ use rusd_pb::etcdserverpb as rpc;
 use rusd_state::lease::renewals::Renewals;
 use rusd_state::lease::schedule::{Checkpointed, Renewal, Schedule};
 use rusd_state::lease::{Change, LeaseReader};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -44,14 +44,15 @@ pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// Who waits for the renewal of one lease.
 type Waiters = Vec<oneshot::Sender<Result<i64>>>;
 
-pub struct LeaseKeeper {
+/// LeaseKeeper's state.
+pub struct LeaseState {
     schedule: Schedule,
     /// Counts the keys that a revoke has to delete.
     leases: LeaseReader,
     /// Renewals of leases whose revoke, or the removal of whose checkpoint, is on the way: answered
     /// when it has come through, or when leadership ends, so that the lease is renewed at the next
     /// leader.
-    waiting: HashMap<LeaseId, Waiters>,
+    waiting: BTreeMap<LeaseId, Waiters>,
     term: u64,
     /// `None` once no earlier leader can renew leases.
     predecessor: Option<Predecessor>,
@@ -65,22 +66,22 @@ pub struct LeaseKeeper {
     raft: RaftHandle,
 }
 
-impl LeaseKeeper {
+impl LeaseState {
     /// Starts from the published leases. What StoreActor told and this has not yet seen is in the
     /// view already, and comes again without harm. Where this member leads and was promoted, every
     /// lease gets its time anew, as after an election. Most renewals pass it by, by way of
     /// `renewals`.
-    pub(crate) fn resume(
+    pub fn new(
         leases: &LeaseReader,
         terms: Terms,
         renewals: Arc<Renewals>,
         raft: RaftHandle,
-    ) -> LeaseKeeper {
+    ) -> LeaseState {
         let now = raft.clock().now();
-        let mut keeper = LeaseKeeper {
+        let mut keeper = LeaseState {
             schedule: Schedule::new(leases.granted(), terms.checkpoint_interval, renewals),
             leases: leases.clone(),
-            waiting: HashMap::new(),
+            waiting: BTreeMap::new(),
             term: 0,
             predecessor: None,
             revoked_at: now,
@@ -95,10 +96,14 @@ impl LeaseKeeper {
         keeper
     }
 
+    /// Keeps the leases expired that the state before a panic has begun to revoke.
+    pub fn inherit(&mut self, panicked: &LeaseState) {
+        self.schedule.inherit_revokes(&panicked.schedule);
+    }
+
     /// Reports each lease that this member expires to `listener`.
-    pub fn with_listener(mut self, listener: ExpiryListener) -> LeaseKeeper {
+    pub fn set_listener(&mut self, listener: ExpiryListener) {
         self.expiries = Some(PendingExpiries::new(listener));
-        self
     }
 
     fn promote(&mut self, term: u64) {
@@ -278,7 +283,7 @@ impl LeaseKeeper {
     }
 
     /// Revokes and checkpoints the leases that are due. Returns the time until the next call.
-    pub(super) fn on_timer(&mut self) -> Duration {
+    pub fn on_timer(&mut self) -> Duration {
         let now = self.raft.clock().now();
         if now >= self.next_look {
             self.next_look = now + EXPIRY_INTERVAL;
@@ -290,7 +295,7 @@ impl LeaseKeeper {
         (self.next_look - now).min(if is_wave { WAVE_INTERVAL } else { EXPIRY_INTERVAL })
     }
 
-    pub(super) fn receive(&mut self, message: ToLeaseKeeper) {
+    pub fn receive(&mut self, message: ToLeaseKeeper) {
         match message {
             ToLeaseKeeper::Changes(changes) => changes.into_iter().for_each(|c| self.change(c)),
             ToLeaseKeeper::Revokes(revokes) => {
@@ -331,7 +336,6 @@ mod tests {
     use rusd_mvcc::backend::MemBackend;
     use rusd_raft::driver::Standing;
     use rusd_state::lease::LeaseTable;
-    use std::collections::BTreeMap;
 
     struct World {
         clock: Arc<ManualClock>,
@@ -350,11 +354,11 @@ mod tests {
             World { node: TestNode::new(clock.clone()), clock, leases }
         }
 
-        fn keeper(&self) -> LeaseKeeper {
+        fn keeper(&self) -> LeaseState {
             let reader = self.leases.reader();
             let extension = Duration::from_secs(1);
             let terms = Terms { extension, checkpoint_interval: Some(CHECKPOINT_INTERVAL) };
-            LeaseKeeper::resume(&reader, terms, Arc::default(), self.node.raft.clone())
+            LeaseState::new(&reader, terms, Arc::default(), self.node.raft.clone())
         }
 
         fn lead(&self, term: u64) {
@@ -371,13 +375,13 @@ mod tests {
         }
     }
 
-    fn renew(keeper: &mut LeaseKeeper) -> oneshot::Receiver<Result<i64>> {
+    fn renew(keeper: &mut LeaseState) -> oneshot::Receiver<Result<i64>> {
         let (reply, answer) = oneshot::channel();
         keeper.renew(LEASE, reply);
         answer
     }
 
-    fn is_revoking(keeper: &mut LeaseKeeper) -> bool {
+    fn is_revoking(keeper: &mut LeaseState) -> bool {
         keeper.look();
         keeper.schedule.revoking_weight() > 0
     }
@@ -487,7 +491,7 @@ mod tests {
         keeper.look();
         assert_eq!(checkpoints(&mut world), [(9, 701)], "the extension included");
         keeper.checkpointed(long, 701);
-        let ask = |keeper: &mut LeaseKeeper| {
+        let ask = |keeper: &mut LeaseState| {
             let (reply, answer) = oneshot::channel();
             keeper.renew(long, reply);
             answer

@@ -6,6 +6,7 @@ use rusd_cluster::lifecycle::Event;
 use rusd_cluster::members::Members;
 use rusd_pb::etcdserverpb as rpc;
 use rusd_state::auth::AuthReader;
+use rusd_state::replica::Agreed;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Notify, watch};
@@ -161,6 +162,16 @@ impl Publisher<PublishedStore> {
     /// Panics if it was called before.
     pub fn publish_auth(&self, auth: AuthReader) {
         assert!(self.store.auth.set(auth).is_ok(), "the auth reader is published once");
+    }
+
+    /// Publishes the state that a start has recovered up to the entry at `index` of `term`.
+    pub fn publish_recovered(&self, Agreed { machine, cluster }: &Agreed, index: u64, term: u64) {
+        self.publish_members(cluster.members().clone());
+        self.publish_alarms(machine.alarms());
+        self.publish_downgrade(machine.downgrade().map(str::to_owned));
+        self.publish_auth(machine.auth_reader());
+        self.publish_loss(machine.damage().map(|damage| damage.0.clone()));
+        self.publish_applied(index, term);
     }
 
     pub fn count_auth_change(&self) {

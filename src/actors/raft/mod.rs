@@ -10,7 +10,7 @@ mod log_writer;
 pub(crate) mod messages;
 pub(crate) mod queue;
 mod retention;
-mod state;
+pub(crate) mod state;
 
 #[doc(hidden)]
 #[allow(deprecated)]

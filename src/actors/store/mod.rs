@@ -5,12 +5,12 @@
 mod agreement;
 mod alarm_log;
 mod compaction;
-mod handle;
+pub(crate) mod handle;
 mod healing;
 mod member_log;
 pub(crate) mod messages;
 mod self_repair;
-mod state;
+pub(crate) mod state;
 pub(crate) mod timings;
 mod tree;
 mod verification;

@@ -1,6 +1,7 @@
 //! The queue of events from StoreActor to WatchHub. It is bounded: events that do not fit are
 //! dropped, and watchers read them from the store's history, as those of a slow client do.
 
+use crate::actors::mailbox::Mailbox;
 use actix::{Message, Recipient};
 use rusd_base::limits::{EVENT_OVERHEAD_BYTES, WATCH_FEED_BYTES_MAX};
 use rusd_state::apply;
@@ -34,8 +35,9 @@ pub enum Fed {
 /// The store's end. There is a new one each time that the hub asks for events.
 #[derive(Clone)]
 pub struct Feed {
-    hub: Recipient<Fed>,
+    hub: Mailbox<Fed>,
     queue: Arc<Queue>,
+    bytes_max: usize,
 }
 
 /// The store moved to each of these revisions by these changes.
@@ -68,12 +70,16 @@ impl Skipped {
 
 impl Feed {
     pub fn new(hub: Recipient<Fed>) -> Feed {
-        Feed { hub, queue: Arc::default() }
+        Feed::bounded(hub.into(), WATCH_FEED_BYTES_MAX)
+    }
+
+    pub(crate) fn bounded(hub: Mailbox<Fed>, bytes_max: usize) -> Feed {
+        Feed { hub, queue: Arc::default(), bytes_max }
     }
 
     /// Events are told from now on.
     pub fn begin(&self, epoch: u64, revision: i64) {
-        self.hub.do_send(Fed::Live { epoch, revision });
+        self.hub.send(Fed::Live { epoch, revision });
     }
 
     /// Tells events, or that there were some.
@@ -88,18 +94,18 @@ impl Feed {
         let bytes = events.map(|event| event.kv.len() + EVENT_OVERHEAD_BYTES).sum::<usize>();
         let queued = self.queue.bytes.load(SeqCst);
         // One batch always fits, however large.
-        if queued != 0 && queued + bytes > WATCH_FEED_BYTES_MAX {
+        if queued != 0 && queued + bytes > self.bytes_max {
             return self.skip_to(revision);
         }
         self.queue.bytes.fetch_add(bytes, SeqCst);
         let _held = Held { bytes, queue: self.queue.clone() };
-        self.hub.do_send(Fed::Events(Events { batch, _held }));
+        self.hub.send(Fed::Events(Events { batch, _held }));
     }
 
     /// Reports that the changes up to `revision`, which is at least 1, are in no event.
     pub fn skip_to(&self, revision: i64) {
         if self.queue.skipped.swap(revision, SeqCst) == 0 {
-            self.hub.do_send(Fed::Skipped(Skipped(self.queue.clone())));
+            self.hub.send(Fed::Skipped(Skipped(self.queue.clone())));
         }
     }
 

@@ -3,14 +3,15 @@
 
 use super::*;
 use crate::actors::checkpointer::{CheckpointerHandle, Trigger};
+use crate::actors::handle::watch::{EVERY_WATCHER, Notice, Watching};
 use crate::actors::raft::Waiter;
-use crate::actors::store::{Pace, SnapshotParts, StoreActor, ToStore};
+use crate::actors::store::{Pace, SnapshotParts, StoreActor, StoreHandle, ToStore};
 use crate::actors::testing::{TestNode, no_stores};
-use actix::Actor as _;
+use actix::{Actor as _, Recipient};
 use actix_rt::Arbiter;
 use bytes::Bytes;
 use prost::Message as _;
-use rusd_base::clock::SystemClock;
+use rusd_base::backpressure::WatchPool;
 use rusd_base::limits::{WATCH_FEED_BYTES_MAX, WATCH_STREAM_BYTES_MAX, WATCH_STREAM_RESPONSES_MAX};
 use rusd_cluster::state::Cluster;
 use rusd_mvcc::backend::{BackendError, MemBackend};
@@ -85,12 +86,9 @@ impl World {
         let store = store.recipient();
         let hub_store = StoreHandle::new(store.clone());
         let hub = rt::supervise(&Arbiter::new().handle(), clock, move || {
-            WatchHub::empty(
-                reader.clone(),
-                hub_store.clone(),
-                WatchPool::new(usize::MAX),
-                Arc::default(),
-            )
+            let pool = WatchPool::new(usize::MAX);
+            let state = WatchState::new(reader.clone(), hub_store.clone(), pool);
+            WatchHub { state, pacer: Arc::default() }
         });
         World {
             store,

@@ -139,6 +139,21 @@ impl Schedule {
         self.over = over;
     }
 
+    /// Takes over the revokes that an `earlier` schedule has proposed in the same term. They may
+    /// still commit, so their leases must not be renewed.
+    pub fn inherit_revokes(&mut self, earlier: &Schedule) {
+        for (&id, entry) in self.leases.iter_mut().filter(|_| self.leads == earlier.leads) {
+            let phase = earlier.leases.get(&id).map(|entry| entry.phase);
+            let Some(Phase::Revoking(since, weight)) = phase else { continue };
+            if let Some(queued) = entry.queued.take() {
+                self.ends.remove(&(queued, id));
+            }
+            entry.phase = Phase::Revoking(since, weight);
+            self.revoking.insert((since, id));
+            self.revoking_weight += weight;
+        }
+    }
+
     /// Whether this member leads.
     pub fn is_leading(&self) -> bool {
         self.leads.is_some()
