@@ -13,6 +13,9 @@ pub mod grpcproxy;
 pub mod http;
 pub mod node;
 mod reexports;
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub mod simulation;
 pub mod v2http;
 
 pub use reexports::{

@@ -20,6 +20,10 @@ pub const BUGS: &[Bug] = &[
     Bug::ReadsWithoutStore,
     Bug::AppliedOtherwise,
     Bug::LostEntryForgotten,
+    Bug::SkipNotReported,
+    Bug::LeasesNotRestored,
+    Bug::FullNoticeSentOnce,
+    Bug::RevokesForgotten,
 ];
 
 /// What is wrong.
@@ -63,4 +67,12 @@ pub enum Bug {
     AppliedOtherwise,
     /// A restart forgets the proof that the log has lost entries.
     LostEntryForgotten,
+    /// WatchHub does not learn of events that did not fit into its feed.
+    SkipNotReported,
+    /// LeaseKeeper does not learn of the leases in a leader's snapshot.
+    LeasesNotRestored,
+    /// DiskKeeper does not repeat the notice that its disk is full.
+    FullNoticeSentOnce,
+    /// A LeaseKeeper that was restarted renews a lease whose revoke is still on its way.
+    RevokesForgotten,
 }

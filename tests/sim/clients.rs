@@ -22,24 +22,20 @@ const LAST_OPERATIONS: u64 = 5;
 /// What came of an operation.
 pub enum Answer {
     Applied(Result<Reply, Error>),
+    /// The member may be read.
     Read,
-    Renewed,
+    Renewed(i64),
 }
 
 /// An operation under way.
 #[derive(Clone, Debug)]
 pub struct Op {
     pub client: u64,
-    member: u64,
-    /// Id in the log; 0 if it is not in the log.
-    request: u64,
     pub key: String,
     /// Revision that it must see.
     pub floor: i64,
     /// When it began.
     pub asked: u64,
-    /// A lease that was renewed, when, and by whom.
-    pub renews: Option<(i64, u64, u64)>,
     /// It changes users or roles.
     by_admin: bool,
 }
@@ -94,9 +90,9 @@ impl Clients {
         self.leases[self.chance.below(LEASES as u64) as usize]
     }
 
-    /// Something to do at a member, by number; `known` is what a read has to see. `None` if the
-    /// client rests.
-    pub fn begin(&mut self, client: u64, member: u64, known: i64, now: u64) -> Option<(u64, Call)> {
+    /// The next operation and its number, which is also its ID in the log. A read has to see the
+    /// revision `floor`. `None` if the client rests.
+    pub fn begin(&mut self, client: u64, floor: i64, now: u64) -> Option<(u64, Call)> {
         if let Some(left) = &mut self.left {
             let own = left.get_mut(&client).filter(|left| **left > 0)?;
             *own -= 1;
@@ -111,14 +107,10 @@ impl Clients {
             Some(admin) => Call::Log(admin.next(&mut self.chance)),
             None => self.call(number, &key),
         };
-        let mut request = 0;
         if let Call::Log(logged) = &mut call {
-            request = number;
             logged.header = Some(rpc::RequestHeader { id: number, ..Default::default() });
         }
-        let floor = known;
-        let op = Op { client, member, request, key, floor, asked: now, renews: None, by_admin };
-        self.ops.insert(number, op);
+        self.ops.insert(number, Op { client, key, floor, asked: now, by_admin });
         Some((number, call))
     }
 
@@ -164,31 +156,17 @@ impl Clients {
         Call::Log(request)
     }
 
-    /// An operation became a renewal that a read confirms.
-    pub fn renews(&mut self, op: u64, lease: i64, since: u64, member: u64) {
-        if let Some(op) = self.ops.get_mut(&op) {
-            op.renews = Some((lease, since, member));
-            op.member = member;
-        }
-    }
-
     pub fn op(&self, op: u64) -> Option<&Op> {
         self.ops.get(&op)
     }
 
-    /// The operation whose entry this is, if it waits at this member.
-    pub fn waits_for(&self, request: u64, member: u64) -> Option<u64> {
-        self.ops.get(&request).filter(|op| op.request == request && op.member == member)?;
-        (request != 0).then_some(request)
-    }
-
     /// An operation is over, with an answer or without.
-    pub fn end(&mut self, op: u64, answered: bool) -> Option<Op> {
-        let op = self.ops.remove(&op)?;
+    pub fn end(&mut self, number: u64, answered: bool) -> Option<Op> {
+        let op = self.ops.remove(&number)?;
         self.answered_at_rest |= answered && self.left.is_some();
         if !answered {
             // If it was a grant, nobody knows of the lease.
-            self.forget(op.request as i64);
+            self.forget(number as i64);
         }
         if let Some(admin) = self.admin.as_mut().filter(|_| answered && op.by_admin) {
             admin.answered();
@@ -212,11 +190,6 @@ impl Clients {
         let revision = header?.revision;
         self.newest = self.newest.max(revision);
         Some(revision)
-    }
-
-    /// Operations that wait at a member.
-    pub fn at(&self, member: u64) -> Vec<u64> {
-        self.ops.iter().filter(|(_, op)| op.member == member).map(|(number, _)| *number).collect()
     }
 }
 

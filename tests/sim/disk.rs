@@ -207,13 +207,18 @@ impl Disk {
         received.into_iter().chain(log.own.clone()).max_by_key(|state| state.index)
     }
 
-    /// A snapshot of this member's own is on disk for good, and the log begins behind `released`.
-    pub fn snapped(&self, state: State, released: u64) {
+    /// A snapshot of this member's own is on disk for good.
+    pub fn snapped(&self, state: State) {
         let mut log = self.log();
         log.received.retain(|index, _| *index >= state.index);
         log.own = Some(state);
-        log.released = log.released.max(released);
-        log.entries.retain(|index, _| *index > released);
+    }
+
+    /// Drops the entries up to `floor`.
+    pub fn release(&self, floor: u64) {
+        let mut log = self.log();
+        log.released = log.released.max(floor);
+        log.entries.retain(|index, _| *index > floor);
     }
 
     /// A leader's database is on disk for good.

@@ -1,4 +1,4 @@
-//! The second world: members driven on one thread by one seed, with every fault at hand. See
+//! The simulation: whole clusters on one thread, with faults that follow from one seed. See
 //! docs/decisions/simulation.md for what is real in it.
 
 mod bug;
@@ -14,11 +14,10 @@ mod world;
 
 use bug::{BUGS, Bug};
 use plan::{DAMAGE_FROM, LIFECYCLE_FROM, Plan};
-use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
-use world::Report;
+use world::{Counts, Report};
 
 /// Seeds of an ordinary run of the tests.
 const SEEDS: u64 = 40;
@@ -35,48 +34,10 @@ fn number(name: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
 }
 
-/// What some seeds came to, added up.
-#[derive(Debug, Default)]
-struct Total {
-    seeds: u64,
-    entries: u64,
-    writes: usize,
-    reads: usize,
-    events: usize,
-    crashes: u64,
-    installed: u64,
-    exchanged: u64,
-    cut_logs: u64,
-    configurations: usize,
-    removed: usize,
-    permitted: usize,
-    refused: usize,
-    states: BTreeSet<&'static str>,
-}
-
-impl Total {
-    fn add(&mut self, report: &Report) {
-        self.seeds += 1;
-        self.entries += report.entries;
-        self.writes += report.writes;
-        self.reads += report.reads;
-        self.events += report.events;
-        self.crashes += report.crashes;
-        self.installed += report.installed;
-        self.exchanged += report.damage.0;
-        self.cut_logs += report.damage.1;
-        self.configurations += report.members.0;
-        self.removed += report.members.1;
-        self.permitted += report.permissions.0;
-        self.refused += report.permissions.1;
-        self.states.extend(&report.states);
-    }
-
-    /// Whether something of every kind happened.
-    fn is_full(&self) -> bool {
-        let Total { writes, reads, events, removed, permitted, refused, .. } = *self;
-        let counts = [writes, reads, events, removed, permitted, refused];
-        counts.iter().all(|count| *count > 0) && self.crashes > 0 && self.installed > 0
+/// Asserts that each of these things, separated by commas, has happened.
+fn assert_happened(counts: &Counts, things: &str) {
+    for thing in things.split(", ") {
+        assert!(counts.get(thing).is_some_and(|count| *count > 0), "no {thing}: {counts:?}");
     }
 }
 
@@ -91,9 +52,9 @@ fn play_one(seed: u64, bug: Option<Bug>) -> Result<Report, String> {
 }
 
 /// Plays seeds on all cores. The first violations are told, and then their number.
-fn play(first: u64, count: u64, bug: Option<Bug>) -> Result<Total, String> {
+fn play(first: u64, count: u64, bug: Option<Bug>) -> Result<Counts, String> {
     let (next, begun) = (AtomicU64::new(first), Instant::now());
-    let sums = Mutex::new((Total::default(), 0));
+    let sums = Mutex::new((Counts::new(), 0, 0));
     let work = || {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -101,9 +62,11 @@ fn play(first: u64, count: u64, bug: Option<Bug>) -> Result<Total, String> {
                 return;
             }
             let played = play_one(seed, bug);
-            let (total, violations) = &mut *sums.lock().unwrap();
+            let (total, seeds, violations) = &mut *sums.lock().unwrap();
             match played {
-                Ok(report) => total.add(&report),
+                Ok(report) => {
+                    report.counts.iter().for_each(|(what, n)| *total.entry(what).or_default() += n)
+                }
                 Err(violation) => {
                     eprint(&format!("SEED={seed}: {violation}; {:?}", Plan::of(seed)));
                     *violations += 1;
@@ -112,15 +75,16 @@ fn play(first: u64, count: u64, bug: Option<Bug>) -> Result<Total, String> {
                     }
                 }
             }
-            if (total.seeds + *violations) % SEEDS_PER_LINE == 0 {
-                let (seeds, seconds) = (total.seeds + *violations, begun.elapsed().as_secs());
+            *seeds += 1;
+            if *seeds % SEEDS_PER_LINE == 0 {
+                let seconds = begun.elapsed().as_secs();
                 eprint(&format!("{seeds} of {count} seeds after {seconds} s"));
             }
         }
     };
     let workers = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| (0..workers).for_each(|_| drop(scope.spawn(work))));
-    let (total, violations) = sums.into_inner().unwrap();
+    let (total, _, violations) = sums.into_inner().unwrap();
     if violations > 0 { Err(format!("{violations} seeds with violations")) } else { Ok(total) }
 }
 
@@ -139,7 +103,10 @@ fn no_seed_violates_anything() {
     }
     let total = play(first, count, bug).unwrap();
     eprint(&format!("0 violations: {total:?}"));
-    assert!(count < SEEDS || bug.is_some() || total.is_full(), "a world where nothing happens");
+    if count >= SEEDS && bug.is_none() {
+        assert_happened(&total, "writes, reads, events, expired, removed, permitted, refused");
+        assert_happened(&total, "crashes, installed");
+    }
 }
 
 /// Past the capture of the test harness.
@@ -269,13 +236,12 @@ fn a_commit_before_its_entries_is_found() {
 #[test]
 fn damaged_stores_are_exchanged_and_cut_logs_refused() {
     let total = play(DAMAGE_FROM, SEEDS / 2, None).unwrap();
-    assert!(total.exchanged > 0 && total.cut_logs > 0, "{total:?}");
-    assert!(total.states.contains("repairing"), "{total:?}");
+    assert_happened(&total, "exchanged, cut logs, repairing");
 }
 
 #[test]
 fn a_planted_difference_is_told_within_a_second_and_heals() {
-    assert_eq!(play(DAMAGE_FROM, 2, Some(Bug::AppliedOtherwise)).unwrap().exchanged, 2);
+    assert_eq!(play(DAMAGE_FROM, 2, Some(Bug::AppliedOtherwise)).unwrap()["exchanged"], 2);
 }
 
 #[test]
@@ -292,8 +258,7 @@ fn a_read_without_a_store_is_found() {
 #[test]
 fn lifecycles_keep_the_invariants_with_full_disks_and_rolled_back_logs() {
     let total = play(LIFECYCLE_FROM, SEEDS, None).unwrap();
-    let expected = ["disk-stalled", "log-behind", "out-of-space", "serving", "starting"];
-    assert_eq!(total.states, BTreeSet::from(expected));
+    assert_happened(&total, "disk-stalled, log-behind, out-of-space, serving, starting");
 }
 
 #[test]
@@ -301,4 +266,24 @@ fn a_forgotten_loss_of_entries_is_found() {
     let kinds = ["leader completeness", "log matching", "lost write", "another history"];
     let rolls_back = |plan: Plan| plan.founders == 3 && !plan.snapshots && !plan.churn;
     finds(Bug::LostEntryForgotten, LIFECYCLE_FROM + 29, rolls_back, &kinds);
+}
+
+#[test]
+fn events_that_are_dropped_without_a_report_are_found() {
+    finds_twice(Bug::SkipNotReported, [1, 1], &["watcher"]);
+}
+
+#[test]
+fn leases_that_lease_keeper_does_not_learn_of_are_found() {
+    finds(Bug::LeasesNotRestored, 1, |plan| plan.snapshots, &["never expires"]);
+}
+
+#[test]
+fn a_notice_of_a_full_disk_that_is_not_repeated_is_found() {
+    finds(Bug::FullNoticeSentOnce, LIFECYCLE_FROM, |plan| !plan.churn, &["full disks"]);
+}
+
+#[test]
+fn revokes_that_a_restarted_lease_keeper_forgets_are_found() {
+    finds(Bug::RevokesForgotten, 133, |_| true, &["before its time"]);
 }

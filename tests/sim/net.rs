@@ -28,8 +28,10 @@ impl Net {
         }
         let slow = self.slow && chance.one_in(4);
         let max = if slow { DELAY_MAX_SLOW } else { DELAY_MAX };
-        let count = if self.doubles > 0 && chance.one_in(self.doubles) { 2 } else { 1 };
-        (0..count).map(|_| chance.between(50, max)).collect()
+        let is_doubled = self.doubles > 0 && chance.one_in(self.doubles);
+        // The second may come late in any case.
+        let longest = [max].into_iter().chain(is_doubled.then_some(DELAY_MAX_SLOW));
+        longest.map(|max| chance.between(50, max)).collect()
     }
 
     /// Whether two hear each other at all.

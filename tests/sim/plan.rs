@@ -28,6 +28,8 @@ pub struct Plan {
     pub ties: bool,
     /// Raft's thread is late: messages gather before its next turn, and a tick may come first.
     pub gathers: bool,
+    /// Leaders record the remaining times of leases.
+    pub lease_checkpoints: bool,
     /// Stores become unreadable, and logs are cut.
     pub damage: bool,
     /// Disks run out of space, and logs are rolled back.
@@ -50,6 +52,7 @@ impl Plan {
             jumps: chance.one_in(8),
             ties: chance.one_in(3),
             gathers: chance.one_in(6),
+            lease_checkpoints: chance.one_in(3),
         }
     }
 }

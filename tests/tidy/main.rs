@@ -12,6 +12,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "src/",
         &[
             "reexports",
+            "simulation",
             "deprecated",
             "node",
             "grpcproxy",

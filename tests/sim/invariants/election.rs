@@ -10,7 +10,8 @@ pub struct Elections {
 }
 
 impl Elections {
-    /// A member leads in a term; `last` and `committed` are (index, term) of entries.
+    /// A member leads in a term; `last`, from before its election, and `committed` are (index,
+    /// term) of entries.
     pub fn leads(
         &mut self,
         member: u64,
@@ -22,7 +23,9 @@ impl Elections {
         if leader != member {
             return Err(format!("election safety: {leader} and {member} lead in term {term}"));
         }
-        if (last.1, last.0) < (committed.1, committed.0) {
+        // Votes may come so late that a later leader has committed more, also of earlier terms.
+        let is_newest = self.leaders.last_key_value().is_some_and(|(newest, _)| *newest == term);
+        if is_newest && (last.1, last.0) < (committed.1, committed.0) {
             return Err(format!(
                 "leader completeness: {member} leads in term {term} with a log that ends with \
                  {last:?}, while {committed:?} is committed"

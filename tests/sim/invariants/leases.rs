@@ -1,4 +1,4 @@
-//! A lease lives at least as long as its owner was told, and goes only through the log.
+//! A lease lives at least as long as its owner was told, and expires once nobody renews it.
 
 use super::Check;
 use std::collections::BTreeMap;
@@ -47,8 +47,8 @@ impl Leases {
         self.jumped += ahead;
     }
 
-    /// Leases that there are, and TTLs in seconds.
-    pub fn there(&self) -> BTreeMap<i64, i64> {
-        self.leases.iter().map(|(id, lease)| (*id, (lease.ttl / 1_000_000) as i64)).collect()
+    /// Long after the last renewal.
+    pub fn end(&self) -> Check {
+        self.leases.keys().next().map_or(Ok(()), |id| Err(format!("leases: {id} never expires")))
     }
 }

@@ -57,6 +57,16 @@ impl Watches {
         Ok(())
     }
 
+    /// A watcher is told that it has all changes up to `revision`.
+    pub fn progress(&self, watcher: u64, revision: i64) -> Check {
+        match self.history.get(self.seen.get(&watcher).copied().unwrap_or(0)) {
+            Some((next, _)) if *next <= revision => {
+                Err(format!("watcher {watcher} is told of progress to {revision} before {next}"))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// At the end: everybody has seen everything.
     pub fn end(&self, watchers: u64) -> Check {
         for watcher in 0..watchers {

@@ -1,57 +1,42 @@
 //! StoreActor's part of comparing and exchanging stores, and the difference that is planted.
 
 use super::start::open;
-use super::store::NOON;
-use super::{Applied, Deed, Env, Life, News};
+use super::store::{NOON, OPENING_MAX};
+use super::{Applied, News, Process, Task};
 use crate::bug::Bug;
-use crate::disk::{Engine, State};
+use crate::disk::State;
 use prost::Message as _;
+use rusd::simulation::Waiter;
 use rusd_mvcc::backend::BackendError;
 use rusd_raft::log::Archive as _;
 use rusd_raft::node::StoreWork;
 use rusd_state::apply::{Payload, payload};
-use rusd_state::replica::{Agreed, CatchUp, EntryContent, Replica};
+use rusd_state::replica::{Agreed, CatchUp, EntryContent};
 use std::sync::Arc;
 
 /// Who applies a put in another way, and from which index on.
 const PLANTED_MEMBER: u64 = 2;
 const PLANTED_FROM: u64 = 100;
-/// What it takes at most to make a machine of a store, in microseconds.
-const OPENING_MAX: u64 = 1_000_000;
 
-impl Life {
-    pub fn replica(&mut self) -> &mut Replica<u64> {
-        &mut self.replica
-    }
-
-    pub fn engine(&self) -> Arc<Engine> {
-        self.engine.clone()
-    }
-
+impl Process {
     pub fn has_store(&self) -> bool {
-        self.replica.has_store()
-    }
-
-    /// Index of the entry that this member has applied in another way.
-    pub fn planted(&self) -> Option<u64> {
-        self.planted
+        self.store.replica.has_store()
     }
 
     fn is_to_plant(&self) -> bool {
         self.facts.bug == Some(Bug::AppliedOtherwise)
-            && self.id == PLANTED_MEMBER
+            && self.facts.id == PLANTED_MEMBER
             && self.planted.is_none()
     }
 
     /// Clients are kept from a member that is to be wrong: until it is found out it tells them so.
-    pub(super) fn may_be_read(&self) -> bool {
-        let has_store = self.has_store() || self.facts.bug == Some(Bug::ReadsWithoutStore);
-        has_store && !self.is_wrong && !self.is_to_plant()
+    pub fn may_be_read(&self) -> bool {
+        !self.is_wrong && !self.is_to_plant()
     }
 
     /// Changes the value of one put, if that is still to be done; its index.
-    pub(super) fn tamper(&self, told: &mut StoreWork<u64>) -> Option<u64> {
-        let (StoreWork::Apply(apply), true) = (told, self.is_to_plant()) else { return None };
+    pub(super) fn tamper(&self, work: &mut StoreWork<Waiter>) -> Option<u64> {
+        let (StoreWork::Apply(apply), true) = (work, self.is_to_plant()) else { return None };
         apply.entries.iter_mut().filter(|entry| entry.index >= PLANTED_FROM).find_map(|entry| {
             let Ok(Payload::V3(mut request)) = payload(entry) else { return None };
             request.put.as_mut()?.value = "planted".into();
@@ -79,62 +64,59 @@ impl Life {
         }
     }
 
-    pub fn give_up(&mut self) {
-        self.replica.give_up(BackendError("it is damaged or wrong".to_owned()));
+    pub fn give_up(&mut self) -> Result<(), String> {
+        let effect = self.store.replica.give_up(BackendError("it is damaged or wrong".to_owned()));
+        self.run_effects(effect)
     }
 
     /// The entry that another member's store must have, if one is wanted.
-    pub fn wants_store(&mut self) -> Option<u64> {
-        if self.replica.state.machine.failure().is_some() {
-            self.give_up();
+    pub fn wants_store(&mut self) -> Result<Option<u64>, String> {
+        if self.machine().failure().is_some() {
+            self.give_up()?;
         }
-        (!self.has_store() && self.fetched.is_none()).then_some(self.snapped.max(1))
+        Ok((!self.has_store() && self.fetched.is_none()).then_some(self.snapped.max(1)))
     }
 
     /// Its store, if that is sound and has the entry at `index_min`.
     pub fn offer(&mut self, index_min: u64) -> Option<State> {
-        let is_sound = self.has_store() && !self.replica.is_installing();
-        (is_sound && self.applied >= index_min).then(|| self.state(None))
+        let is_sound = self.has_store() && !self.store.replica.is_installing();
+        (is_sound && self.applied() >= index_min).then(|| self.copy(None))
     }
 
     /// Has a machine made of the store that came, now or before, once the log is as far.
-    pub fn exchange(&mut self, came: Option<State>, env: &mut Env<'_>) {
+    pub fn exchange(&mut self, came: Option<State>) {
         let Some(state) = self.fetched.take().or(came) else { return };
-        if state.index <= self.disk.synced_commit(env.micros)
-            && let Some(catch_up) = self.replica.exchange(state.index)
+        if state.index <= self.ports.disk.synced_commit(self.ports.conditions.now)
+            && let Some(catch_up) = self.store.replica.exchange(state.index)
         {
-            let opened = env.took + env.chance.below(OPENING_MAX);
-            return env.deeds.push((opened, Deed::Exchange(Box::new(state), catch_up)));
+            let opening = self.ports.chance.below(OPENING_MAX);
+            return self.runtime.post_after(opening, Task::StoreOpened(Box::new(state), catch_up));
         }
         self.fetched = Some(state);
     }
 
     /// As the checkpointer does.
-    pub fn exchanged(
+    pub(super) fn exchanged(
         &mut self,
         state: State,
         catch_up: &CatchUp,
-        env: &mut Env<'_>,
-    ) -> Result<News, String> {
+        news: &mut News,
+    ) -> Result<(), String> {
         let wanted = &catch_up.entries;
-        let entries = self.disk.entries(wanted.start, wanted.end, u64::MAX)?;
-        if env.save_fails || entries.len() != wanted.clone().count() {
-            let mut news = News::default();
-            for told in self.replica.not_exchanged() {
-                self.take_into(told, &mut news, env)?;
-            }
-            return Ok(news);
+        let entries = self.ports.disk.entries(wanted.start, wanted.end, u64::MAX)?;
+        if self.ports.conditions.save_fails || entries.len() != wanted.clone().count() {
+            let held = self.store.replica.not_exchanged();
+            return held.into_iter().try_for_each(|work| self.apply(work, news));
         }
         let engine = Arc::new(state.engine.copy(None));
         let mut machine = open(&engine)?;
         // The history may not have seen these entries on any sound store yet.
         let mut witness = Agreed { machine: open(&state.engine)?, cluster: state.cluster };
         catch_up.begin(&mut machine).map_err(|error| error.to_string())?;
-        let mut caught_up = Vec::new();
         for entry in &entries {
             CatchUp::feed(&mut machine, entry)?;
-            caught_up.push(Applied::new(entry, &witness.apply(entry, NOON)?));
+            news.caught_up.push(Applied::new(entry, &witness.apply(entry, NOON)?));
         }
-        Ok(News { caught_up, ..self.swap(machine, engine, env)? })
+        self.install(machine, engine, news)
     }
 }

@@ -1,253 +1,242 @@
-//! One member: the parts that RaftActor, StoreActor, LeaseKeeper and WatchHub own, driven by hand.
+//! A running member: the server's own actor states, connected by their own handles. Only the
+//! runtime (`tasks.rs`) and the I/O (`ports.rs`, `store.rs`, `healing.rs`) are simulated.
 
 mod access;
 mod healing;
-mod leases;
-mod lifecycle;
 mod log_writer;
-mod membership;
-mod snapshots;
+mod ports;
 mod start;
 mod store;
-mod turns;
-mod watching;
+mod tasks;
 
-use self::log_writer::LogWriter;
-
+pub use self::ports::{Conditions, SAVE_FAILED};
 pub use self::start::{Facts, found};
 pub use self::store::{Applied, HASHED, News};
-pub use self::turns::TURN_LATE_MAX;
+pub use self::tasks::{THREADS, Task, Thread};
 
+use self::ports::Ports;
+use self::tasks::Runtime;
 use crate::bug::Bug;
 use crate::disk::{Disk, Engine, State};
-use bytes::Bytes;
+use prost::Message as _;
+use rusd::simulation::{self as server, RaftPorts as _, RaftRequest, ToRaft, WalSynced};
+use rusd_base::backpressure::{StreamBuffer, WatchPool};
+use rusd_base::clock::Clock as _;
 use rusd_base::ids::MemberId;
-use rusd_cluster::lifecycle::Lifecycle;
-use rusd_mvcc::Looked;
-use rusd_mvcc::watch::{Outcome, StreamId, Watchers};
-use rusd_pb::raftpb::Message;
+use rusd_cluster::lifecycle::State::Starting;
+use rusd_cluster::members::{Members, publish_request};
+use rusd_cluster::space::DiskState;
+use rusd_mvcc::watch::StreamId;
+use rusd_pb::etcdserverpb::InternalRaftRequest;
+use rusd_pb::raftpb::HardState;
 use rusd_raft::driver::Standing;
-use rusd_raft::node::{Proposal, RaftNode, StoreWork};
-use rusd_state::lease::schedule::Schedule;
-use rusd_state::replica::{AppliedChange, CatchUp, Replica};
-use rusd_testkit::{TestRng, mix};
-use std::collections::BTreeSet;
+use rusd_raft::ready::World as _;
+use rusd_testkit::mix;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// etcd's defaults: ten ticks of 100 ms without a leader before an election.
+/// etcd's default: ten ticks of 100 ms without a leader before an election.
 const ELECTION_TICKS: usize = 10;
-/// Bit of the ids that members draw for what they do by themselves.
-const MEMBERS_OWN: u64 = 1 << 63;
+/// How late a timer fires at most, in microseconds.
+const TIMER_LATE_MAX: u64 = 2_000;
+/// Ticks after which a member that the cluster does not know by name publishes it again.
+const PUBLISH_TICKS: u64 = 7;
+/// The bounds of the feed and of a watch stream: small, so that both overflow.
+const FEED_BYTES_MAX: usize = 2_048;
+const STREAM_RESPONSES_MAX: usize = 4;
 
-/// Whether a member proposed a request by itself: the revoke of a lease whose time is over.
-pub fn is_members(request: u64) -> bool {
-    request & MEMBERS_OWN != 0
-}
-
-/// A number that no member has drawn before: each life counts from somewhere else.
-fn draw(drawn: &mut u64) -> u64 {
-    *drawn += 1;
-    *drawn | MEMBERS_OWN
-}
-
-/// Changes of members that the store has applied, for raft.
-type Changes = Vec<AppliedChange<u64>>;
-
-/// What a member has its surroundings do, and after how many microseconds.
-pub enum Deed {
-    Send(Message),
-    /// For the store, in order.
-    Tell(StoreWork<u64>),
-    /// A machine is to be made of the leader's snapshot at this index.
-    Open(u64),
-    /// The same of another member's store.
-    Exchange(Box<State>, CatchUp),
-    Changed(Changes),
-    /// The same, once it is on disk that they are committed.
-    Secured(Changes),
-    /// What a turn of raft saved is on disk.
-    Saved(u64),
-    /// Raft is to take its next turn, with all that has come until then.
-    Turn,
-    /// It was removed, and ends.
-    Leave,
-    Read {
-        op: u64,
-        index: u64,
-    },
-    ReadFailed {
-        op: u64,
-    },
-    Leads {
-        term: u64,
-        last: (u64, u64),
-    },
-    PassRead(Outcome),
-    Drained(StreamId),
-    Ended {
-        stream: StreamId,
-        compacted: i64,
-    },
-    Compact,
-    Looked(Looked),
-    Propose(Bytes),
-    /// What only the leader of a term may propose.
-    ProposeAsLeader(u64, Vec<Bytes>),
-    /// A snapshot with what it holds, on its way.
-    SendState(Message, Box<State>),
-    /// What became of it.
-    SnapStatus {
-        to: u64,
-        delivered: bool,
-    },
-    /// The next message in a mailbox is due.
-    NextToStore,
-    NextToRaft,
-    NextFromDisk,
-}
-
-/// What a member sees of the world while it works.
-pub struct Env<'a> {
-    pub now: Instant,
-    /// The same in microseconds.
-    pub micros: u64,
-    pub chance: &'a mut TestRng,
-    pub bug: Option<Bug>,
-    /// What a save takes, in microseconds.
-    pub save_takes: u64,
-    pub save_fails: bool,
-    /// How long this call has taken.
-    pub took: u64,
-    pub deeds: Vec<(u64, Deed)>,
-}
-
-impl Env<'_> {
-    fn tell(&mut self, deed: Deed) {
-        self.deeds.push((self.took, deed));
-    }
-}
-
-/// A running member.
-pub struct Life {
-    id: u64,
-    /// Who waits is known by the id of the request, for a read by that of the operation.
-    node: RaftNode<Disk, u64, u64>,
-    replica: Replica<u64>,
-    disk: Disk,
-    engine: Arc<Engine>,
-    /// The newest context of a read index.
-    last_context: u64,
-    schedule: Schedule,
-    pub applied: u64,
-    writer: LogWriter,
-    /// Whom the transport dials.
-    peers: BTreeSet<u64>,
-    /// Whom it answers although the log has not told of them yet.
-    remotes: BTreeSet<u64>,
-    /// It has published its name, and serves clients since.
-    serving: bool,
-    lifecycle: Lifecycle,
-    next_reads: Vec<(u64, u64)>,
-    watchers: Watchers,
-    /// See [`draw`].
-    drawn: u64,
-    ticks: u64,
-    /// For the next turn.
-    tick_is_due: bool,
-    turn_is_due: bool,
+/// See the module.
+pub struct Process {
+    pub runtime: Arc<Runtime>,
+    pub ports: Ports,
+    pub handle: server::RaftHandle,
+    pub lessor: server::Lessor,
+    pub raft: server::RaftState<Disk>,
+    pub store: server::StoreState,
+    pub engine: Arc<Engine>,
+    leases: server::LeaseState,
+    /// As the supervisor does after a panic.
+    new_leases: Box<dyn Fn() -> server::LeaseState>,
+    /// With [`Bug::RevokesByAnyone`], the queue that LeaseKeeper has in place of Raft's.
+    lease_requests: server::RequestReceiver,
+    watches: server::WatchState,
+    disks: server::ClusterDisks,
+    /// Since when each reachable peer has been so.
+    connected: BTreeMap<u64, Instant>,
+    lifecycle: server::Publisher<server::PublishedLifecycle>,
     facts: Facts,
-    /// Of the newest snapshot.
+    ticks: u64,
+    /// The index of the newest snapshot.
     snapped: u64,
-    /// The term in which the store has seen it lead.
-    promoted: u64,
     /// Another member's store, until this one's log is as far.
     fetched: Option<State>,
     /// The entry that it has applied in another way than it should, and whether it still shows.
-    planted: Option<u64>,
+    pub planted: Option<u64>,
     is_wrong: bool,
 }
 
-impl Life {
-    /// Raft draws its election timeouts itself; here they follow from the seed.
-    fn settle_timeout(&mut self) {
-        let (term, turn) = (self.node.driver.standing().term, self.ticks / 16);
-        let tie = self.facts.ties && term % 2 == 1;
-        let own = if tie { 0 } else { mix(self.id) ^ turn };
-        let drawn = mix(self.facts.seed ^ own ^ mix(term << 20));
-        let ticks = ELECTION_TICKS + (drawn % ELECTION_TICKS as u64) as usize;
-        self.node.driver.set_election_timeout(ticks);
+impl Process {
+    /// Runs a task that has a [`Task::thread`]. After an error the member exits.
+    pub fn run(&mut self, task: Task) -> Result<News, String> {
+        let (mut news, bug) = (News::default(), self.facts.bug);
+        let thread = task.thread();
+        if thread == Some(Thread::Raft) {
+            self.seed_election_timeout();
+        }
+        let (raft, ports, mut wants_flush) = (&mut self.raft, &mut self.ports, false);
+        match task {
+            Task::Raft(ToRaft::Changed(changes)) if bug == Some(Bug::MembersNotSecured) => {
+                ports.after_sync(WalSynced::Changes(changes));
+            }
+            Task::Leases(server::ToLeaseKeeper::Restored)
+                if bug == Some(Bug::LeasesNotRestored) => {}
+            Task::Feed(server::Fed::Skipped(_)) if bug == Some(Bug::SkipNotReported) => {}
+
+            Task::Raft(message) => {
+                if let ToRaft::Step { message, .. } = &message {
+                    // The transport responds to whoever dials.
+                    ports.remotes.extend(Some(message.from).filter(|id| !ports.peers.contains(id)));
+                }
+                if let (ToRaft::Flush, Some(Bug::CommitBeforeEntries)) = (&message, bug) {
+                    let commit = raft.raft.driver.standing().committed;
+                    ports.save(
+                        0,
+                        Some(&HardState { commit, ..ports.disk.read().hard_state }),
+                        &[],
+                    )?;
+                }
+                wants_flush = raft.handle(message, ports)?;
+            }
+            Task::Synced(event) => wants_flush = raft.synced(event, ports)?,
+            Task::RaftTimer => self.on_raft_timer()?,
+            Task::Store(message) => match *message {
+                server::ToStore::Work(work) => self.apply(work, &mut news)?,
+                server::ToStore::Watch { epoch, hub } => self.store.set_feed(epoch, hub),
+                _ => unreachable!("no simulated actor sends this"),
+            },
+            Task::SnapshotOpened(index) => self.install_snapshot(index, &mut news)?,
+            Task::StoreOpened(state, catch_up) => self.exchanged(*state, &catch_up, &mut news)?,
+            Task::Compact => self.scan_for_compaction(),
+            Task::CompactionScanned(scan) => self.compact(scan)?,
+            Task::Leases(message) => self.leases.receive(message),
+            Task::LeaseTimer => self.on_lease_timer(),
+            Task::Watch(request) => self.watches.request(request),
+            Task::Feed(fed) => self.watches.feed(fed),
+            Task::HistoryScanned(outcome) => self.watches.finish_scan(Some(outcome)),
+            Task::DiskNotice(peer, is_full) => {
+                self.disks.notified(MemberId(peer), is_full, self.runtime.now());
+                self.publish_disks();
+            }
+            Task::Send(_) | Task::SendSnapshot(..) | Task::Exit => {
+                unreachable!("no simulated thread gets this")
+            }
+        }
+        if wants_flush {
+            self.handle.send(ToRaft::Flush);
+        }
+        if thread == Some(Thread::WatchHub) {
+            self.follow_up_watches();
+        }
+        Ok(news)
     }
 
-    /// Where it stands.
+    /// The raft crate draws its election timeouts itself; here they follow from the seed.
+    fn seed_election_timeout(&mut self) {
+        let (term, Facts { id, seed, ties, .. }) = (self.standing().term, self.facts);
+        let own = if ties && term % 2 == 1 { 0 } else { mix(id) ^ (self.ticks / 16) };
+        let drawn = mix(seed ^ own ^ mix(term << 20)) % ELECTION_TICKS as u64;
+        self.raft.raft.driver.set_election_timeout(ELECTION_TICKS + drawn as usize);
+    }
+
+    fn on_raft_timer(&mut self) -> Result<(), String> {
+        self.raft.on_timer(&mut self.ports)?;
+        let late = self.ports.chance.below(TIMER_LATE_MAX);
+        self.runtime.post_after(self.raft.until_tick().as_micros() as u64 + late, Task::RaftTimer);
+        self.ticks += 1;
+        match self.members().get(MemberId(self.facts.id)).map(|own| own.is_started()) {
+            Some(true) => self.lifecycle.report_started(),
+            Some(false) if self.ticks % PUBLISH_TICKS == 1 => {
+                let id = MemberId(self.facts.id);
+                self.handle.submit_v2(publish_request(id, &format!("m{}", id.0), &[]));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_lease_timer(&mut self) {
+        self.runtime.post_after(self.leases.on_timer().as_micros() as u64 + 1, Task::LeaseTimer);
+        while let Some(request) = self.lease_requests.take() {
+            // By the time that these are proposed another member may lead, and takes them.
+            let RaftRequest::ProposeAsLeader { payloads, .. } = request else { continue };
+            for payload in payloads {
+                let _ = self.handle.submit(InternalRaftRequest::decode(payload).unwrap(), None);
+            }
+        }
+    }
+
+    fn follow_up_watches(&mut self) {
+        let new_feed = || server::feed(self.runtime.mailbox(Task::Feed), FEED_BYTES_MAX);
+        if let Some(scan) = self.watches.follow_up(new_feed) {
+            let outcome = scan.read(&self.watches.reader).expect("rows in memory can be read");
+            self.runtime.post(Task::HistoryScanned(outcome));
+        }
+    }
+
+    pub fn open_watch_stream(&self, id: StreamId) -> server::Watching {
+        let hub = self.runtime.mailbox(Task::Watch);
+        let buffer = StreamBuffer::new(STREAM_RESPONSES_MAX, WatchPool::new(usize::MAX));
+        server::watch_stream(id, Arc::new(move |request| hub.send(request)), buffer)
+    }
+
+    /// As if LeaseKeeper and WatchHub had panicked.
+    pub fn restart_derived_actors(&mut self) -> Result<(), String> {
+        let panicked = std::mem::replace(&mut self.leases, (self.new_leases)());
+        if self.facts.bug != Some(Bug::RevokesForgotten) {
+            self.leases.inherit(&panicked);
+        }
+        self.watches.recover();
+        self.follow_up_watches();
+        Ok(())
+    }
+
+    /// DiskKeeper's periodic check. Returns whether peers are to be notified.
+    pub fn check_disk(&mut self, own: DiskState, reachable: &[u64]) -> bool {
+        let now = self.runtime.now();
+        let since = |id: &u64| (*id, self.connected.get(id).copied().unwrap_or(now));
+        self.connected = reachable.iter().map(since).collect();
+        let is_repeat = own != DiskState::HasSpace && self.state().is_disk_full();
+        let is_due = self.disks.measured(own, now);
+        self.publish_disks();
+        is_due && !(is_repeat && self.facts.bug == Some(Bug::FullNoticeSentOnce))
+    }
+
+    fn publish_disks(&mut self) {
+        self.disks.publish(self.runtime.now(), |peer| self.connected.get(&peer.0).copied());
+    }
+
+    pub fn state(&self) -> &server::NodeState {
+        self.handle.state()
+    }
+
+    /// Raft's own view, which may be ahead of the published one.
     pub fn standing(&self) -> Standing {
-        self.node.driver.standing()
+        self.raft.raft.driver.standing()
     }
 
-    /// The newest revision.
-    pub fn revision(&self) -> i64 {
-        self.replica.state.machine.revision()
+    pub fn applied(&self) -> u64 {
+        self.state().store.applied_index()
     }
 
-    /// Hash of all rows.
-    pub fn hash(&mut self) -> u32 {
-        self.replica.state.machine.flush_position();
-        self.engine.hash()
+    pub fn members(&self) -> &Members {
+        self.store.replica.state.cluster.members()
     }
 
-    pub fn refused_by(&mut self, leader: u64) {
-        self.node.driver.report_refusal(MemberId(leader));
-    }
-
-    pub fn tick(&mut self, env: &mut Env<'_>) -> Result<(), String> {
-        self.tick_is_due = true;
-        self.turn_comes(env)
-    }
-
-    fn draw(&mut self) -> u64 {
-        draw(&mut self.drawn)
-    }
-
-    pub fn step(&mut self, message: Message, env: &mut Env<'_>) -> Result<(), String> {
-        self.meet(message.from);
-        // A refusal is as good as a lost message.
-        let _ = self.node.step(message);
-        self.turn_comes(env)
-    }
-
-    /// Proposes a request whose outcome somebody waits for.
-    pub fn ask(&mut self, id: u64, data: Bytes, env: &mut Env<'_>) -> Result<(), String> {
-        self.hand_in(Proposal { id, data, waiter: Some(id) })?;
-        self.flush(env)
-    }
-
-    pub fn propose(&mut self, data: Bytes, env: &mut Env<'_>) -> Result<(), String> {
-        self.hand_in(Proposal { id: 0, data, waiter: None })?;
-        self.flush(env)
-    }
-
-    fn hand_in(&mut self, proposal: Proposal<u64>) -> Result<(), String> {
-        let refused = self.node.propose(proposal, self.applied).err();
-        refused.map_or(Ok(()), |_| Err(format!("member {} takes no proposal", self.id)))
-    }
-
-    pub fn propose_as_leader(
-        &mut self,
-        term: u64,
-        payloads: Vec<Bytes>,
-        env: &mut Env<'_>,
-    ) -> Result<(), String> {
-        self.node.propose_as_leader(term, payloads);
-        self.flush(env)
-    }
-
-    pub fn read_index(&mut self, op: u64, env: &mut Env<'_>) -> Result<(), String> {
-        self.node.read_index(op).map_err(|_| format!("member {} takes no read", self.id))?;
-        self.flush(env)
-    }
-
-    pub fn transfer_to(&mut self, to: u64, env: &mut Env<'_>) -> Result<(), String> {
-        self.node.driver.transfer_leader(MemberId(to));
-        self.flush(env)
+    /// Whether clients may call it: its name is published, it has no fault, and it votes.
+    pub fn serves(&self) -> bool {
+        let state = self.state();
+        let is_up = !state.lifecycle.get().is(Starting) && state.require_active().is_ok();
+        is_up && self.may_be_read() && !self.standing().is_learner
     }
 }

@@ -1,45 +1,43 @@
 //! What a start makes of a disk.
 
-use super::log_writer::LogWriter;
-use super::snapshots::CATCHUP_ENTRIES;
+use super::ports::{CATCHUP_ENTRIES, Ports};
 use super::store::{Applied, NOON};
-use super::{ELECTION_TICKS, Life};
+use super::tasks::{Runtime, Task};
+use super::{ELECTION_TICKS, Process};
 use crate::bug::Bug;
 use crate::disk::{Disk, Engine};
-use rusd_base::ids::MemberId;
-use rusd_cluster::lifecycle::Lifecycle;
-use rusd_cluster::members::{Member as Listed, Members};
+use rusd::simulation as server;
+use rusd_base::ids::{ClusterId, MemberId};
+use rusd_cluster::members::{Member, Members};
 use rusd_cluster::state::Cluster;
 use rusd_cluster::v2::Time;
-use rusd_mvcc::watch::Watchers;
 use rusd_pb::raftpb::Entry;
 use rusd_raft::bootstrap::bootstrap;
 use rusd_raft::driver::{Change, Driver, Settings};
-use rusd_raft::node::{Gone, RaftNode};
+use rusd_raft::node::Acknowledged;
 use rusd_state::apply::{Machine, Options};
-use rusd_state::lease::schedule::Schedule;
-use rusd_state::replica::{Agreed, EntryContent, Recovery, Replica};
+use rusd_state::replica::{Agreed, EntryContent, Recovery};
 use rusd_testkit::{TestRng, mix};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-fn settings(id: u64, applied: u64) -> Settings {
-    Settings { member: MemberId(id), election_ticks: ELECTION_TICKS, pre_vote: true, applied }
-}
+/// Between two checkpoints of a lease, in the seeds that have them.
+const LEASE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a member is told of its world at a start.
 #[derive(Clone, Copy)]
 pub struct Facts {
+    pub id: u64,
     pub seed: u64,
     /// Counts its starts: what it draws is never the same twice.
-    pub life: u64,
+    pub incarnation: u64,
     /// It takes snapshots and releases its log.
     pub snapshots: bool,
     /// It campaigns when others do.
     pub ties: bool,
-    /// Messages gather before raft's next turn.
-    pub gathers: bool,
+    pub lease_checkpoints: bool,
+    pub lost_entry: Option<Acknowledged>,
     /// Its store cannot be read.
     pub damaged: bool,
     /// What its store had applied before it stopped.
@@ -47,30 +45,24 @@ pub struct Facts {
     pub bug: Option<Bug>,
 }
 
-/// The members that a cluster begins with; each tells its name once it runs.
-fn founders(count: u64) -> Vec<Listed> {
-    let listed =
-        |id| Listed { id, peer_urls: vec![format!("http://host-{id}:2380")], ..Listed::default() };
-    (1..=count).map(listed).collect()
-}
-
-/// Writes what a new member's disk begins with.
+/// Writes what the disk of each of `count` founders begins with. They publish their names later.
 pub fn found(disk: &Disk, count: u64) {
-    let (hard_state, entries) = bootstrap(&founders(count));
+    let founder =
+        |id| Member { id, peer_urls: vec![format!("http://host-{id}:2380")], ..Member::default() };
+    let (hard_state, entries) = bootstrap(&Vec::from_iter((1..=count).map(founder)));
     disk.save(Some(&hard_state), &entries, Some(0));
 }
 
-impl Life {
+impl Process {
     /// Recovers from what a crash has left, as a start does. What it applies anew comes too.
     pub fn start(
-        id: u64,
         disk: &Disk,
         engine: &Arc<Engine>,
         facts: Facts,
         remotes: BTreeSet<u64>,
         now: Instant,
-    ) -> Result<(Life, Vec<Applied>), String> {
-        let snapshot = disk.snapshot();
+    ) -> Result<(Process, Vec<Applied>), String> {
+        let (id, snapshot) = (facts.id, disk.snapshot());
         let mut engine = Arc::clone(engine);
         let mut machine = open(&engine)?;
         if facts.damaged {
@@ -129,51 +121,115 @@ impl Life {
         let commit = recovery.hard_state().commit;
         let start = recovery.finish(&state, CATCHUP_ENTRIES);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let mut driver = Driver::new(settings(id, commit), start, disk.clone(), &logger)
-            .map_err(|error| error.to_string())?;
-        // A third of all starts respond as etcd does. So do all with a planted bug: some of those
-        // show in one seed of 10,000, and the seeds that `main.rs` names assume these messages.
-        if facts.bug.is_some() || (facts.seed + facts.life + id).is_multiple_of(3) {
+        let (member, election_ticks) = (MemberId(id), ELECTION_TICKS);
+        let settings = Settings { member, election_ticks, pre_vote: true, applied: commit };
+        let mut driver =
+            Driver::new(settings, start, disk.clone(), &logger).map_err(|e| e.to_string())?;
+        // A third of all starts respond as etcd does.
+        if (facts.seed + facts.incarnation + id).is_multiple_of(3) {
             driver.ack_commits();
         }
-        let leases = state.machine.lease_reader().granted();
-        let schedule = Schedule::new(leases, None, Arc::default());
-        let mut watchers = Watchers::default();
-        watchers.live(state.machine.revision());
-        let gone = Gone { proposer: |_| false, reader: |_| false };
-        let mut life = Life {
-            id,
-            node: RaftNode::new(driver, gone, now),
-            replica: Replica::new(MemberId(id), state),
-            disk: disk.clone(),
-            engine,
-            last_context: 0,
-            schedule,
-            applied: commit,
-            writer: LogWriter::default(),
-            peers: BTreeSet::new(),
-            remotes,
-            serving: false,
-            lifecycle: Lifecycle::default(),
-            next_reads: Vec::new(),
-            watchers,
-            drawn: mix(facts.seed ^ mix(id ^ facts.life << 32)),
+        let publishers = server::Publishers::new(member, ClusterId(1));
+        publishers.store.publish_recovered(&state, commit, state.machine.position().1);
+        publishers.store.publish_outdated(at.0);
+        let mut process = Process::connect(driver, state, publishers, (disk, engine), facts, now);
+        (process.snapped, process.ports.remotes) = (at.0, remotes);
+        Ok((process, done))
+    }
+
+    /// Makes the actors' states and connects them, as `src/node/start.rs` does.
+    fn connect(
+        driver: Driver<Disk>,
+        state: Agreed,
+        publishers: server::Publishers,
+        (disk, engine): (&Disk, Arc<Engine>),
+        facts: Facts,
+        now: Instant,
+    ) -> Process {
+        let (runtime, timing) = (Runtime::new(now), server::RaftTiming::DEFAULT);
+        // Far apart for each start, so that no ID is drawn twice.
+        let ids =
+            server::Ids::new(MemberId(facts.id), Duration::from_secs(facts.incarnation * 999));
+        let new_handle = || {
+            let ((queue, requests), state) =
+                (server::RequestQueue::new(), publishers.raft.reader());
+            (server::RaftHandle::new(queue, ids.clone(), state, runtime.clone(), timing), requests)
+        };
+        let ((raft, requests), (unguarded, lease_requests)) = (new_handle(), new_handle());
+        raft.attach(runtime.mailbox(Task::Raft));
+        let store = server::StoreHandle::new(runtime.mailbox(|it| Task::Store(Box::new(it))));
+        let keeper = server::LeaseHandle::new(runtime.mailbox(Task::Leases));
+        let lessor = server::Lessor {
+            keeper: keeper.clone(),
+            leases: state.machine.lease_reader(),
+            renewals: Arc::default(),
+            raft: raft.clone(),
+        };
+        let terms = server::Terms {
+            extension: timing.election_timeout,
+            checkpoint_interval: facts.lease_checkpoints.then_some(LEASE_CHECKPOINT_INTERVAL),
+        };
+        let (leases, renewals) = (lessor.leases.clone(), lessor.renewals.clone());
+        let proposer =
+            if facts.bug == Some(Bug::RevokesByAnyone) { unguarded } else { raft.clone() };
+        let new_leases =
+            move || server::LeaseState::new(&leases, terms, renewals.clone(), proposer.clone());
+        let pool = rusd_base::backpressure::WatchPool::new(usize::MAX);
+        let watches = server::WatchState::new(state.machine.reader(), store.clone(), pool);
+        let (own, leases, tokens) = (raft.clone(), keeper.clone(), server::Mailbox::new(drop));
+        let raft_links = server::RaftLinks { requests, own, state: publishers.raft, store, leases };
+        let store_links = server::StoreLinks {
+            state: publishers.store,
+            raft: raft.clone(),
+            leases: keeper,
+            tokens,
+        };
+        let peers = state.cluster.members().iter().map(|member| member.id);
+        Process {
+            ports: Ports {
+                conditions: Default::default(),
+                lost_entry: facts.lost_entry,
+                peers: peers.filter(|id| *id != facts.id).collect(),
+                remotes: BTreeSet::new(),
+                disk: disk.clone(),
+                writer: Default::default(),
+                runtime: runtime.clone(),
+                raft: raft.clone(),
+                read_context: None,
+                chance: TestRng::new(mix(facts.seed ^ mix(facts.id ^ facts.incarnation << 32))),
+                bug: facts.bug,
+            },
+            leases: new_leases(),
+            new_leases: Box::new(new_leases),
+            watches,
+            disks: server::ClusterDisks::new(Arc::new(publishers.disk), now),
+            raft: server::RaftState::new(driver, facts.lost_entry, raft_links),
+            store: server::StoreState::new(state, store_links),
+            lifecycle: publishers.lifecycle,
+            handle: raft,
+            connected: Default::default(),
             ticks: 0,
-            tick_is_due: false,
-            turn_is_due: false,
-            facts,
-            snapped: at.0,
-            promoted: 0,
+            snapped: 0,
             fetched: None,
             planted: None,
             is_wrong: false,
-        };
-        if facts.damaged {
-            life.give_up();
+            runtime,
+            lessor,
+            engine,
+            lease_requests,
+            facts,
         }
-        life.replace_peers();
-        life.settle_timeout();
-        Ok((life, done))
+    }
+
+    /// Starts the actors. A compaction that a crash has interrupted goes on.
+    pub fn begin(&mut self) -> Result<(), String> {
+        if self.facts.damaged {
+            self.give_up()?;
+        }
+        for task in [Task::Compact, Task::RaftTimer, Task::LeaseTimer] {
+            self.runtime.post(task);
+        }
+        self.raft.start(&mut self.ports)
     }
 }
 
@@ -193,7 +249,7 @@ fn replay_with_other_flags<'a>(
     {
         return Ok(None);
     }
-    let mut chance = TestRng::new(mix(facts.seed ^ facts.life));
+    let mut chance = TestRng::new(mix(facts.seed ^ facts.incarnation));
     let options = Options {
         learners_max: [0, 2, 9][chance.below(3) as usize],
         patch: chance.below(37) as u32,

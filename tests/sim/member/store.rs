@@ -1,31 +1,30 @@
-//! StoreActor's part: it tells the replica what raft has committed, and does what that says.
+//! StoreActor's I/O on the simulated disk: snapshots and compaction. It also notes what is applied.
 
 use super::start::open;
-use super::watching::offer;
-use super::{Deed, Env, Life};
+use super::{Process, SAVE_FAILED, Task};
 use crate::bug::Bug;
-use crate::disk::Engine;
-use bytes::Bytes;
+use crate::disk::{Engine, State};
+use rusd::simulation::{StoreEffect, StoreIo, ToRaft, Waiter};
 use rusd_base::error::Error;
-use rusd_cluster::v2::Time;
-use rusd_mvcc::watch::{Delivery, StreamId, Written};
+use rusd_base::ids::MemberId;
+use rusd_cluster::v2::{Image, Time};
+use rusd_mvcc::backend::Bucket;
 use rusd_mvcc::{CompactProgress, Looked};
-use rusd_pb::etcdserverpb as rpc;
-use rusd_pb::raftpb::Entry;
+use rusd_pb::raftpb::{Entry, Message};
 use rusd_raft::node::{Apply, StoreWork};
-use rusd_state::apply::{Event, Machine, Reply};
-use rusd_state::lease::Change;
-use rusd_state::replica::{self, Done};
+use rusd_state::apply::Machine;
+use rusd_state::replica::{Done, Point};
 use std::sync::Arc;
-use std::time::Duration;
 
+/// Entries after which a member takes a snapshot, in the seeds where it takes any.
+const SNAPSHOT_ENTRIES: u64 = 40;
 /// Rows that one step of a compaction looks at; few, so that crashes come between.
 const COMPACT_ROWS: usize = 7;
 /// A member ends so long after its own removal was applied, in microseconds: others hear of the
 /// removal from it.
 const LEAVE_AFTER: u64 = 1_000_000;
 /// What it takes at most to make a machine of a leader's snapshot, in microseconds.
-const OPENING_MAX: u64 = 1_000_000;
+pub(super) const OPENING_MAX: u64 = 1_000_000;
 /// The rows of members are compared after entries whose index this divides.
 pub const HASHED: u64 = 32;
 /// The time of day, which nothing here depends on.
@@ -56,10 +55,6 @@ impl Applied {
 #[derive(Default)]
 pub struct News {
     pub done: Vec<Applied>,
-    /// To whom proposed here, in order.
-    pub answers: Vec<(u64, Result<Reply, Error>)>,
-    /// To watchers.
-    pub told: Vec<(StreamId, Delivery)>,
     /// A leader's snapshot is in place: its index, and the hash of its rows.
     pub installed: Option<(u64, u32)>,
     /// Entries that another member's store has taken on its way to this one.
@@ -67,9 +62,9 @@ pub struct News {
 }
 
 /// The same in batches that end where rows are compared.
-fn pieces(told: StoreWork<u64>) -> Vec<StoreWork<u64>> {
-    let StoreWork::Apply(Apply { mut waiters, entries, standing }) = told else {
-        return vec![told];
+fn pieces(work: StoreWork<Waiter>) -> Vec<StoreWork<Waiter>> {
+    let StoreWork::Apply(Apply { mut waiters, entries, standing }) = work else {
+        return vec![work];
     };
     let ends = |entry: &Entry, _: &Entry| !entry.index.is_multiple_of(HASHED);
     let batches = entries.chunk_by(ends).map(|entries| {
@@ -79,179 +74,133 @@ fn pieces(told: StoreWork<u64>) -> Vec<StoreWork<u64>> {
     batches.collect()
 }
 
-impl Life {
-    /// As StoreActor's.
-    pub fn take(&mut self, told: StoreWork<u64>, env: &mut Env<'_>) -> Result<News, String> {
-        let mut news = News::default();
-        for told in pieces(told) {
-            self.take_into(told, &mut news, env)?;
+impl Process {
+    pub(super) fn apply(&mut self, work: StoreWork<Waiter>, news: &mut News) -> Result<(), String> {
+        // The invariants need them, also while no feed takes them.
+        self.store.replica.state.machine.want_events(true);
+        for mut work in pieces(work) {
+            if self.facts.bug == Some(Bug::EntriesNotHeld) && self.store.replica.is_installing() {
+                return Ok(());
+            }
+            let (tampered, before) = (self.tamper(&mut work), news.done.len());
+            let effects =
+                self.store.apply(work, |entry, done| news.done.push(Applied::new(entry, done)))?;
+            self.mark_void(tampered, &mut news.done[before..]);
+            self.run_effects(effects)?;
+            if let Some(last) =
+                news.done[before..].last_mut().filter(|it| it.entry.index % HASHED == 0)
+            {
+                last.hash = Some(self.hash_of_entry());
+                let reader = self.machine().reader();
+                reader.save_index(reader.next_part(), || true).map_err(|e| e.to_string())?;
+            }
         }
-        self.snap_if_due(env);
-        Ok(news)
+        self.snap_if_due();
+        Ok(())
     }
 
-    pub(super) fn take_into(
+    pub(super) fn run_effects(
         &mut self,
-        mut told: StoreWork<u64>,
-        news: &mut News,
-        env: &mut Env<'_>,
+        effects: impl IntoIterator<Item = StoreEffect>,
     ) -> Result<(), String> {
-        if env.bug == Some(Bug::EntriesNotHeld) && self.replica.is_installing() {
-            return Ok(());
-        }
-        let (tampered, before) = (self.tamper(&mut told), news.done.len());
-        let applied = |entry: &Entry, done: &Done| news.done.push(Applied::new(entry, done));
-        let deeds = self.replica.take(told, NOON, applied)?;
-        self.mark_void(tampered, &mut news.done[before..]);
-        deeds.into_iter().for_each(|deed| self.follow(deed, news, env));
-        self.follow_up(env);
-        if let Some(last) = news.done.last_mut().filter(|last| last.entry.index % HASHED == 0) {
-            last.hash = Some(self.hash_of_entry());
-            let reader = self.replica.state.machine.reader();
-            reader.save_index(reader.next_part(), || true).map_err(|error| error.to_string())?;
+        for effect in effects {
+            if self.facts.bug == Some(Bug::ReadsWithoutStore)
+                && matches!(effect, StoreEffect::GaveUp(_))
+            {
+                continue;
+            }
+            match self.store.run_effect(effect) {
+                Some(StoreIo::Compact | StoreIo::Replaced) => self.runtime.post(Task::Compact),
+                Some(StoreIo::OpenSnapshot(index)) => {
+                    let opening = self.ports.chance.below(OPENING_MAX);
+                    self.runtime.post_after(opening, Task::SnapshotOpened(index));
+                }
+                Some(StoreIo::SnapshotInstalled(index)) => self.snapped = index,
+                Some(StoreIo::SendSnapshot(message, tree)) => self.send_snapshot(*message, &tree),
+                Some(StoreIo::Removed) => self.runtime.post_after(LEAVE_AFTER, Task::Exit),
+                Some(StoreIo::Fatal(_)) => return Err(SAVE_FAILED.to_owned()),
+                // `world/healing.rs` polls for these.
+                Some(StoreIo::Lost | StoreIo::Diverged(_) | StoreIo::Repaired(_)) | None => {}
+            }
         }
         Ok(())
+    }
+
+    pub fn machine(&self) -> &Machine {
+        &self.store.replica.state.machine
+    }
+
+    /// Of all rows.
+    pub fn hash(&mut self) -> u32 {
+        self.store.replica.state.machine.flush_position();
+        self.engine.hash()
     }
 
     /// Only the rows that entries have left: a compaction removes others at its own pace.
     fn hash_of_entry(&mut self) -> u32 {
-        let machine = &self.replica.state.machine;
-        if machine.compaction_pending().is_some() { 0 } else { self.hash() }
+        if self.machine().compaction_pending().is_some() { 0 } else { self.hash() }
     }
 
-    /// The machine is there that a leader's snapshot makes.
-    pub fn opened(&mut self, index: u64, env: &mut Env<'_>) -> Result<News, String> {
-        let state = self.disk.database(index);
-        let engine = Arc::new(state.engine.copy(None));
-        self.swap(open(&engine)?, engine, env)
+    pub(super) fn install_snapshot(&mut self, index: u64, news: &mut News) -> Result<(), String> {
+        let engine = Arc::new(self.ports.disk.database(index).engine.copy(None));
+        self.install(open(&engine)?, engine, news)
     }
 
-    /// Another machine takes the place of this one.
-    pub(super) fn swap(
+    /// Replaces the store, and applies the entries that have waited for that.
+    pub(super) fn install(
         &mut self,
         machine: Machine,
         engine: Arc<Engine>,
-        env: &mut Env<'_>,
-    ) -> Result<News, String> {
-        (self.engine, self.fetched, self.is_wrong) = (engine, None, false);
-        let (deeds, _, held) = self.replica.installed(machine);
-        let mut news = News::default();
-        deeds.into_iter().for_each(|deed| self.follow(deed, &mut news, env));
-        self.follow_up(env);
-        news.installed = Some((self.applied, self.hash_of_entry()));
-        for told in held {
-            self.take_into(told, &mut news, env)?;
-        }
-        Ok(news)
-    }
-
-    fn follow(&mut self, deed: replica::Deed<u64>, news: &mut News, env: &mut Env<'_>) {
-        use replica::Deed as Does;
-        match deed {
-            Does::Members(_) => self.follow_name(),
-            Does::Leases(changes) => {
-                for change in changes {
-                    match change {
-                        Change::Granted { id, ttl } => self.schedule.granted(id, ttl, env.now),
-                        Change::Revoked { id } => drop(self.schedule.revoked(id)),
-                        Change::Checkpointed { .. } => {}
-                    }
-                }
-            }
-            Does::Promoted(term) => {
-                self.promoted = term;
-                self.schedule.promote(term, env.now, Duration::from_secs(1));
-            }
-            Does::Events(events) => events.into_iter().for_each(|(revision, events)| {
-                self.tell_watchers(revision, events, news, env);
-            }),
-            Does::Applied(index, _) => self.applied = index,
-            Does::Answers(answers) => news.answers.extend(answers),
-            Does::Removed => env.deeds.push((env.took + LEAVE_AFTER, Deed::Leave)),
-            Does::Changes(changes) => env.tell(Deed::Changed(changes)),
-            Does::Compact => env.tell(Deed::Compact),
-            Does::Open { index, .. } => {
-                let opened = env.took + env.chance.below(OPENING_MAX);
-                env.deeds.push((opened, Deed::Open(index)));
-            }
-            Does::Restored => {
-                self.schedule.restart(self.replica.state.machine.lease_reader().granted());
-                self.watchers.recover();
-                self.watchers.live(self.revision());
-                env.tell(Deed::Compact);
-            }
-            Does::Installed(index) => {
-                self.snapped = index;
-                if env.bug != Some(Bug::PeersForgotten) {
-                    self.replace_peers();
-                }
-            }
-            Does::Send(message, tree) => self.send_state(*message, &tree, env),
-            Does::Healed => {
-                if self.standing().is_leader && self.standing().term == self.promoted {
-                    self.schedule.promote(self.promoted, env.now, Duration::from_secs(1));
-                }
-            }
-            // Whoever asks looks at the machine.
-            Does::Changed(_)
-            | Does::GaveUp(_)
-            | Does::Diverged(_)
-            | Does::Alarms(_)
-            | Does::Downgrade(_)
-            | Does::Tokens(_)
-            | Does::AuthChanged
-            | Does::RaiseNoSpace => {}
-        }
-    }
-
-    fn tell_watchers(
-        &mut self,
-        revision: i64,
-        events: Vec<Event>,
         news: &mut News,
-        env: &mut Env<'_>,
-    ) {
-        let written = |event: Event| Written { key: event.key, delete: event.delete, kv: event.kv };
-        let written: Vec<Written> = events.into_iter().map(written).collect();
-        let offer = &mut |stream, delivery| offer(stream, delivery, &mut news.told, env);
-        self.watchers.events(revision, &written, offer);
+    ) -> Result<(), String> {
+        (self.engine, self.fetched, self.is_wrong) = (engine, None, false);
+        let (effects, _, held) = self.store.replica.installed(machine);
+        self.run_effects(effects)?;
+        news.installed = Some((self.applied(), self.hash_of_entry()));
+        held.into_iter().try_for_each(|work| self.apply(work, news))
     }
 
-    /// Looks at some rows of a compaction.
-    pub fn compact(&mut self, env: &mut Env<'_>) {
-        if let Some(look) = self.replica.state.machine.compaction_look(COMPACT_ROWS) {
-            env.tell(Deed::Looked(look.run()));
+    /// A copy of the store as it is now.
+    pub(super) fn copy(&mut self, without: Option<Bucket>) -> State {
+        let Point { index, term, .. } = self.store.replica.point();
+        let cluster = self.store.replica.state.cluster.clone();
+        State { index, term, engine: Arc::new(self.engine.copy(without)), cluster }
+    }
+
+    fn snap_if_due(&mut self) {
+        let is_due = self.facts.snapshots && self.applied() >= self.snapped + SNAPSHOT_ENTRIES;
+        if is_due && self.has_store() && !self.store.replica.is_installing() {
+            let state = self.copy(None);
+            let (index, term) = (state.index, state.term);
+            self.ports.disk.snapped(state);
+            self.snapped = index;
+            let conf_state = self.members().conf_state();
+            self.handle.send(ToRaft::SnapSaved { index, term, conf_state });
         }
     }
 
-    /// Does what a look has found.
-    pub fn looked(&mut self, looked: Looked, env: &mut Env<'_>) -> Result<(), String> {
-        let progress = self.replica.state.machine.compacted(looked);
+    fn send_snapshot(&mut self, mut message: Message, tree: &Image) {
+        if !self.ports.dials(message.to) || !self.has_store() {
+            let to = MemberId(message.to);
+            return self.handle.send(ToRaft::SnapStatus { to, delivered: false });
+        }
+        let forgets_leases = self.facts.bug == Some(Bug::LeasesForgotten);
+        let state = Box::new(self.copy(forgets_leases.then_some(Bucket::Lease)));
+        message.mut_snapshot().data = tree.json().into();
+        self.runtime.post(Task::SendSnapshot(message, state));
+    }
+
+    pub(super) fn scan_for_compaction(&mut self) {
+        if let Some(scan) = self.store.replica.state.machine.compaction_look(COMPACT_ROWS) {
+            self.runtime.post(Task::CompactionScanned(scan.run()));
+        }
+    }
+
+    pub(super) fn compact(&mut self, scan: Looked) -> Result<(), String> {
+        let progress = self.store.replica.state.machine.compacted(scan);
         if progress.map_err(|error| error.to_string())? == CompactProgress::More {
-            env.tell(Deed::Compact);
+            self.runtime.post(Task::Compact);
         }
-        self.follow_up(env);
         Ok(())
-    }
-
-    /// A read waits until the store has its index; who is due now.
-    pub fn wait(&mut self, op: u64, index: u64) {
-        self.next_reads.push((index, op));
-    }
-
-    pub fn due(&mut self) -> Vec<u64> {
-        if !self.may_be_read() {
-            self.next_reads.clear();
-        }
-        let applied = self.applied;
-        let (due, later) = self.next_reads.drain(..).partition(|(index, _)| *index <= applied);
-        self.next_reads = later;
-        due.into_iter().map(|(_, op)| op).collect()
-    }
-
-    pub fn range(&self, key: &str) -> Result<rpc::RangeResponse, Error> {
-        let key = Bytes::copy_from_slice(key.as_bytes());
-        let reader = self.replica.state.machine.reader();
-        reader.range(&rpc::RangeRequest { key, ..rpc::RangeRequest::default() })
     }
 }

@@ -1,80 +1,107 @@
 //! Calls of clients, from their beginning to the answer.
 
 use super::{Event, World};
+use crate::bug::Bug;
 use crate::clients::{Answer, Call, Op};
 use crate::invariants::Check;
 use crate::users;
+use futures_util::FutureExt as _;
+use futures_util::future::LocalBoxFuture;
 use prost::Message as _;
+use rusd::simulation::{Lessor, RaftHandle};
+use rusd_base::error::Error;
 use rusd_base::ids::LeaseId;
 use rusd_mvcc::Row;
+use rusd_pb::etcdserverpb::{InternalRaftRequest, RangeRequest};
 
 /// How long a client waits for an answer, in microseconds.
 const CALL_TIMEOUT: u64 = 3_000_000;
 
+/// A call through the server's own handles. It gives `None` if its outcome is unknown.
+pub(super) type Response = LocalBoxFuture<'static, Option<Answer>>;
+
+async fn propose(raft: RaftHandle, id: u64, request: InternalRaftRequest) -> Option<Answer> {
+    match raft.propose_encoded(id, request.encode_to_vec().into()).await {
+        Err(Error::Timeout | Error::Unhealthy | Error::Stopped | Error::TooManyRequests) => None,
+        result => Some(Answer::Applied(result)),
+    }
+}
+
+async fn read(raft: RaftHandle, bug: Option<Bug>) -> Option<Answer> {
+    let confirmed = match bug {
+        Some(Bug::ReadNotAwaited) => raft.read_index().await.map(drop),
+        _ => raft.linearizable_read().await,
+    };
+    confirmed.ok().map(|()| Answer::Read)
+}
+
+/// A renewal needs no quorum, so it is sure to count only if its member still led afterwards.
+async fn renew(lessor: Lessor, lease: i64) -> Option<Answer> {
+    let leadership = || lessor.raft.state().raft.standing();
+    let term = leadership().term;
+    lessor.renew_here(LeaseId(lease)).await.ok()?;
+    lessor.raft.read_index().await.ok()?;
+    (leadership().is_leader && leadership().term == term).then_some(Answer::Renewed(lease))
+}
+
 impl World {
     /// A client begins something.
     pub(super) fn client(&mut self, client: u64) -> Check {
-        let up = self.free_to_serve();
-        if up.is_empty() {
+        let up = self.serving();
+        let Some(mut id) = self.any_of(&up) else {
             self.after(50_000, Event::Client(client));
             return Ok(());
-        }
-        let mut id = up[self.chance.below(up.len() as u64) as usize];
-        let known = self.checks.reads.known;
-        let Some((op, call)) = self.clients.begin(client, id, known, self.now) else {
+        };
+        let Some((op, call)) = self.clients.begin(client, self.checks.reads.known, self.now) else {
             return Ok(());
         };
-        match call {
-            Call::Log(mut request) => {
-                let life = self.life(id).expect("it serves");
-                if self.plan.users && life.sign(&mut request, &users::name(client)).is_err() {
-                    self.finish(op, None);
-                    return Ok(());
-                }
-                self.after(CALL_TIMEOUT, Event::Timeout(op));
-                let data = request.encode_to_vec().into();
-                self.with(id, |life, env| life.ask(op, data, env))
-            }
-            Call::Read => {
-                self.after(CALL_TIMEOUT, Event::Timeout(op));
-                self.with(id, |life, env| life.read_index(op, env))
-            }
-            Call::Renew(lease) => {
-                let leads = |id: &u64| self.life(*id).is_some_and(|l| l.standing().is_leader);
-                if let Some(leader) = up.iter().copied().find(leads) {
-                    id = leader;
-                }
-                let renewed =
-                    self.with_result(id, |life, env| Ok(life.renew(LeaseId(lease), env)))?;
-                if !renewed {
-                    self.finish(op, None);
-                    return Ok(());
-                }
-                self.clients.renews(op, lease, self.now, id);
-                self.after(CALL_TIMEOUT, Event::Timeout(op));
-                self.with(id, |life, env| life.read_index(op, env))
-            }
+        if let Call::Renew(_) = call {
+            let leads = |id: &u64| self.process(*id).is_some_and(|it| it.standing().is_leader);
+            let leaders = Vec::from_iter(up.into_iter().filter(leads));
+            id = self.any_of(&leaders).unwrap_or(id);
         }
+        let process = self.process(id).expect("it serves");
+        let raft = process.handle.clone();
+        let response = match call {
+            Call::Log(mut request) => {
+                if self.plan.users && process.sign(&mut request, &users::name(client)).is_err() {
+                    self.finish(op, None);
+                    return Ok(());
+                }
+                propose(raft, op, request).boxed_local()
+            }
+            Call::Read => read(raft, self.bug).boxed_local(),
+            Call::Renew(lease) => renew(process.lessor.clone(), lease).boxed_local(),
+        };
+        self.call(op, id, response)
     }
 
-    /// Answers reads whose index the member has applied.
-    pub(super) fn serve_reads(&mut self, id: u64) -> Check {
-        let Some(life) = self.nodes.get_mut(&id).and_then(|node| node.life.as_mut()) else {
+    pub(super) fn call(&mut self, op: u64, id: u64, response: Response) -> Check {
+        self.calls.insert(op, (id, response));
+        self.after(CALL_TIMEOUT, Event::Timeout(op));
+        self.poll_calls(id)
+    }
+
+    /// Lets the calls at a member go on, and checks those that have their answer.
+    pub(super) fn poll_calls(&mut self, id: u64) -> Check {
+        if self.calls.values().all(|(member, _)| *member != id) {
             return Ok(());
-        };
-        for number in life.due() {
-            let Some(op) = self.clients.op(number).cloned() else { continue };
-            let answer = match op.renews {
-                None => self.read(id, &op)?,
-                Some((lease, since, member)) => {
-                    // The member that renewed it still led afterwards: the renewal counts.
-                    if member == id {
-                        self.say(|| format!("lease {lease} was renewed by {id} at {since}"));
-                        self.checks.leases.renewed(lease, since);
-                    }
-                    Some(Answer::Renewed)
+        }
+        let mut calls = std::mem::take(&mut self.calls);
+        let own = calls.iter_mut().filter(|(_, (member, _))| *member == id);
+        let answers = own.filter_map(|(op, (_, response))| Some((*op, response.now_or_never()?)));
+        let answers: Vec<_> = self.with(id, |_| Ok(answers.collect()))?;
+        self.calls = calls;
+        for (number, mut answer) in answers {
+            match (&answer, self.clients.op(number).cloned()) {
+                (Some(Answer::Applied(_)), _) => self.checks.writes.acknowledged(number)?,
+                (Some(Answer::Read), Some(op)) => answer = self.read(id, &op)?,
+                (Some(Answer::Renewed(lease)), Some(op)) => {
+                    self.say(|| format!("lease {lease} was renewed by {id} at {}", op.asked));
+                    self.checks.leases.renewed(*lease, op.asked);
                 }
-            };
+                _ => {}
+            }
             self.finish(number, answer);
         }
         Ok(())
@@ -82,13 +109,15 @@ impl World {
 
     fn read(&mut self, id: u64, op: &Op) -> Result<Option<Answer>, String> {
         let Op { key, floor, asked, .. } = op;
-        let life = self.life(id).expect("it answers");
-        let response = life.range(key).map_err(|error| format!("read of {key}: {error:?}"))?;
+        let process = self.process(id).expect("it answers");
         let name = users::name(op.client);
-        if self.plan.users && life.may_read(&name, key).is_err() {
+        if !process.may_be_read() || self.plan.users && process.may_read(&name, key).is_err() {
             return Ok(None);
         }
-        let (leads, applied) = (life.standing().is_leader, life.applied);
+        let range = RangeRequest { key: key.clone().into(), ..RangeRequest::default() };
+        let response = process.machine().reader().range(&range);
+        let response = response.map_err(|error| format!("read of {key}: {error:?}"))?;
+        let (leads, applied) = (process.standing().is_leader, process.applied());
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         let mut found = None;
         if let Some(kv) = response.kvs.first() {
@@ -104,6 +133,7 @@ impl World {
     }
 
     pub(super) fn finish(&mut self, op: u64, answer: Option<Answer>) {
+        self.calls.remove(&op);
         let Some(op) = self.clients.end(op, answer.is_some()) else { return };
         if let Some(Answer::Applied(Ok(reply))) = &answer
             && let Some(revision) = self.clients.learns(reply)

@@ -1,14 +1,13 @@
 //! What goes wrong, and how it is mended.
 
-use super::{Event, World};
+use super::{Event, Node, World};
 use crate::bug::Bug;
 use crate::invariants::Check;
-use crate::member::{Facts, Life};
+use crate::member::{Facts, Process, THREADS, Task};
 use crate::plan::Plan;
 use rusd_base::ids::MemberId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// By how much a clock jumps at most, in microseconds.
 const JUMP_MAX: u64 = 3_000_000;
@@ -24,7 +23,8 @@ impl World {
         self.after(next, Event::Fault);
         let there = self.nodes.iter().filter(|(_, node)| !node.gone);
         let ids: Vec<u64> = there.map(|(id, _)| *id).collect();
-        let leads = |id: &u64| self.life(*id).is_some_and(|life| life.standing().is_leader);
+        let leads =
+            |id: &u64| self.process(*id).is_some_and(|process| process.standing().is_leader);
         let leader = ids.iter().copied().find(leads);
         let any = ids[self.chance.below(ids.len() as u64) as usize];
         // Leaders have more to lose.
@@ -36,7 +36,7 @@ impl World {
         if self.plan.lifecycle && self.chance.one_in(3) {
             return self.lifecycle_fault(any, &ids);
         }
-        match self.chance.below(12) {
+        match self.chance.below(13) {
             0 | 1 => self.crash(id),
             2 => {
                 // All lose power at once.
@@ -44,44 +44,50 @@ impl World {
             }
             3 | 4 => self.net.change(&ids, &mut self.chance),
             5 => self.net.heal(),
-            6 => {
+            6 | 12 => {
                 let pause = self.chance.between(10_000, 6_000_000);
                 let until = self.now + pause;
                 let node = self.nodes.get_mut(&id).expect("an id of ours");
-                match self.chance.below(4) {
-                    0 => node.paused_until = node.paused_until.max(until),
-                    1 => {
-                        node.paused_until = node.paused_until.max(until);
-                        node.clock.stand_still(self.now, pause);
-                    }
-                    2 => node.behind_until = node.behind_until.max(until),
-                    // Raft's thread alone.
-                    _ => node.busy_until = node.busy_until.max(until),
+                let kind = self.chance.below(4);
+                if kind < 2 {
+                    // Raft's thread, whose pause deposes a leader, or any.
+                    let thread = self.chance.below([1, THREADS as u64][kind as usize]) as usize;
+                    node.threads[thread].1 = node.threads[thread].1.max(until);
+                } else {
+                    node.paused_until = node.paused_until.max(until);
+                }
+                if kind == 3 {
+                    node.clock.stand_still(self.now, pause);
                 }
                 self.say(|| format!("{id} pauses until {until}"));
             }
-            7 => {
-                let node = self.nodes.get_mut(&id).expect("an id of ours");
-                node.slow_disk = !node.slow_disk;
+            7 => self.node(id).slow_disk ^= true,
+            8 => {
+                self.say(|| format!("LeaseKeeper and WatchHub of {id} are restarted"));
+                self.with(id, Process::restart_derived_actors)?;
             }
-            8 => self.nodes.get_mut(&id).expect("an id of ours").next_save_fails = true,
             9 => {
-                let full = self.chance.between(10_000, 4_000_000);
-                self.nodes.get_mut(&id).expect("an id of ours").disk_full_until = self.now + full;
+                let longest = if self.chance.one_in(2) { 50_000 } else { 4_000_000 };
+                self.node(id).saves_fail_until = self.now + self.chance.between(10_000, longest);
             }
             10 if self.plan.jumps => {
                 let ahead = self.chance.below(JUMP_MAX);
-                self.nodes.get_mut(&id).expect("an id of ours").clock.jump(ahead);
+                self.node(id).clock.jump(ahead);
                 self.checks.leases.jumps(ahead);
             }
             _ => {
                 let to = ids[self.chance.below(ids.len() as u64) as usize];
-                if self.is_free(id) {
-                    return self.with(id, |life, env| life.transfer_to(to, env));
-                }
+                self.transfer(id, to)?;
             }
         }
         Ok(())
+    }
+
+    pub(super) fn transfer(&mut self, from: u64, to: u64) -> Check {
+        let to = MemberId(to);
+        self.with(from, |process| {
+            process.handle.transfer_leadership(to).map_err(|e| e.text().into())
+        })
     }
 
     /// A member loses power, and starts again after a while.
@@ -95,7 +101,7 @@ impl World {
         if !self.stop(id) {
             return;
         }
-        self.crashes += 1;
+        self.count("crashes");
         self.say(|| format!("{id} loses power"));
         let now = self.now;
         let node = self.nodes.get_mut(&id).expect("an id of ours");
@@ -113,34 +119,27 @@ impl World {
     /// A member is there no more, and whoever talked to it finds out. False if it was not.
     pub(super) fn stop(&mut self, id: u64) -> bool {
         let node = self.nodes.get_mut(&id).expect("an id of ours");
-        let Some(life) = node.life.take() else { return false };
+        let Some(process) = node.process.take() else { return false };
         // An engine that a start has made from a snapshot is not kept here, and so is lost whole.
-        let is_kept = life.has_store() && Arc::ptr_eq(&life.engine(), &node.engine);
-        node.applied_before = if is_kept { life.applied } else { 0 };
-        node.lost_entry = life.lost_entry().filter(|_| self.bug != Some(Bug::LostEntryForgotten));
-        node.incarnation += 1;
-        node.busy_until = 0;
-        node.behind_until = 0;
-        node.paused_until = 0;
-        node.to_store.clear();
-        node.to_raft.clear();
-        node.from_disk.clear();
-        node.next_save_fails = false;
-        for op in self.clients.at(id) {
+        let is_kept = process.has_store() && Arc::ptr_eq(&process.engine, &node.engine);
+        node.applied_before = if is_kept { process.applied() } else { 0 };
+        (node.lost_entry, node.incarnation) = (process.ports.lost_entry, node.incarnation + 1);
+        (node.threads, node.paused_until) = Default::default();
+        let calls = self.calls.iter().filter(|(_, (member, _))| *member == id);
+        for op in Vec::from_iter(calls.map(|(op, _)| *op)) {
             self.finish(op, None);
         }
-        self.lose_watchers(id);
         true
     }
 
     pub(super) fn start(&mut self, id: u64) -> Check {
         let node = self.nodes.get(&id).expect("an id of ours");
-        if node.life.is_some() || node.gone {
+        if node.process.is_some() || node.gone {
             return Ok(());
         }
         if !node.disk.keeps_its_promise() && self.bug != Some(Bug::CutLogTrusted) {
             node.disk.put_back();
-            self.cut_logs += 1;
+            self.count("cut logs");
             let away = self.chance.below(REFUSED_MAX);
             self.after(away, Event::Start(id));
             return Ok(());
@@ -150,29 +149,37 @@ impl World {
             let Some(others) = self.join(id) else { return Ok(()) };
             remotes = others;
         }
-        let node = self.nodes.get_mut(&id).expect("just seen");
-        node.joined = true;
-        let Plan { snapshots, ties, gathers, .. } = self.plan;
-        let (seed, life, bug) = (self.seed, node.incarnation, self.bug);
-        let (damaged, applied_before) = (node.damaged, node.applied_before);
-        let facts = Facts { seed, life, snapshots, ties, gathers, bug, damaged, applied_before };
-        let now = self.start + Duration::from_micros(node.clock.at(self.now));
-        let (mut life, done) = Life::start(id, &node.disk, &node.engine, facts, remotes, now)?;
-        node.lost_entry.into_iter().for_each(|entry| life.resume_lost_entry(entry));
-        let (applied, members) = (life.applied, life.members());
-        let members = members.conf_state();
-        if life.members().is_removed(MemberId(id)) {
-            self.after(1, Event::Leave(id, self.nodes[&id].incarnation));
+        self.node(id).joined = true;
+        let (Plan { snapshots, ties, lease_checkpoints, .. }, node) = (self.plan, &self.nodes[&id]);
+        let Node { incarnation, damaged, applied_before, lost_entry, .. } = *node;
+        let (seed, bug) = (self.seed, self.bug);
+        let facts = Facts {
+            id,
+            seed,
+            incarnation,
+            snapshots,
+            ties,
+            lease_checkpoints,
+            lost_entry,
+            damaged,
+            applied_before,
+            bug,
+        };
+        let (process, done) =
+            Process::start(&node.disk, &node.engine, facts, remotes, self.clock(id))?;
+        let (applied, members) = (process.applied(), process.members().conf_state());
+        if process.members().is_removed(MemberId(id)) {
+            self.post_after(1, id, Task::Exit);
         }
         self.say(|| format!("{id} starts at {applied} with {members:?}"));
-        self.nodes.get_mut(&id).expect("just seen").life = Some(life);
+        self.node(id).process = Some(process);
         self.note(applied);
         for one in done {
             self.in_history(id, &one)?;
         }
         self.checks.members.begins(id, applied, &members)?;
         self.checks.durable.starts(id, applied);
-        self.with(id, |life, env| life.begin(env))
+        self.with(id, Process::begin)
     }
 
     pub(super) fn heal(&mut self) -> Check {
@@ -181,11 +188,8 @@ impl World {
         self.net.heal();
         let ids: Vec<u64> = self.nodes.keys().copied().collect();
         for id in ids {
-            let node = self.nodes.get_mut(&id).expect("an id of ours");
-            node.slow_disk = false;
-            node.next_save_fails = false;
-            node.disk_full_until = 0;
-            node.out_of_space_until = 0;
+            let node = self.node(id);
+            (node.slow_disk, node.saves_fail_until, node.out_of_space_until) = (false, 0, 0);
             self.start(id)?;
         }
         self.clients.rest();

@@ -4,7 +4,7 @@ use super::members::DONORS;
 use super::{TICK, World};
 use crate::bug::Bug;
 use crate::invariants::Check;
-use crate::member::Life;
+use crate::member::{Process, Thread};
 use rusd_mvcc::backend::BackendError;
 use rusd_state::replica::consistency_check::{Finding, ROUND};
 use std::sync::Arc;
@@ -18,13 +18,13 @@ impl World {
         self.bug == Some(Bug::AppliedOtherwise)
     }
 
-    fn life_mut(&mut self, id: u64) -> Option<&mut Life> {
-        self.nodes.get_mut(&id)?.life.as_mut()
+    fn process_mut(&mut self, id: u64) -> Option<&mut Process> {
+        self.nodes.get_mut(&id)?.process.as_mut()
     }
 
     /// A member's log is cut, or its store becomes unreadable: one store at a time.
     pub(super) fn damage(&mut self, id: u64) {
-        if self.life(id).is_some() && self.chance.one_in(2) {
+        if self.process(id).is_some() && self.chance.one_in(2) {
             self.crash(id);
             self.say(|| format!("the log of {id} is cut"));
             let node = self.nodes.get_mut(&id).expect("an id of ours");
@@ -35,8 +35,11 @@ impl World {
             self.say(|| format!("the store of {id} is damaged"));
             let node = self.nodes.get_mut(&id).expect("an id of ours");
             node.damaged = node.joined;
-            if let Some(life) = &node.life {
-                life.engine().failure.get_or_init(|| BackendError("a checksum differs".to_owned()));
+            if let Some(process) = &node.process {
+                process
+                    .engine
+                    .failure
+                    .get_or_init(|| BackendError("a checksum differs".to_owned()));
             }
         }
     }
@@ -49,10 +52,14 @@ impl World {
         donors.any(|other| self.nodes[&other].disk.synced_commit(self.now) >= released)
     }
 
+    fn has_idle_store(&self, id: u64) -> bool {
+        self.is_awake(id) && self.nodes[&id].threads[Thread::Store as usize].1 <= self.now
+    }
+
     /// What StoreActor does by itself, if a round is due at this tick.
     pub(super) fn look_after_store(&mut self, id: u64) -> Check {
         let is_due = (self.now / TICK).is_multiple_of(ROUND.as_micros() as u64 / TICK);
-        if is_due && self.is_free(id) {
+        if is_due && self.has_idle_store(id) {
             self.compare(id)?;
             self.fetch(id)?;
         }
@@ -60,12 +67,14 @@ impl World {
     }
 
     fn compare(&mut self, id: u64) -> Check {
-        for (other, wanted) in self.life_mut(id).expect("it is free").replica().questions() {
-            if !self.net.connects(id, other.0) || !self.is_free(other.0) {
+        for (other, wanted) in self.process_mut(id).expect("it is free").store.replica.questions() {
+            if !self.net.connects(id, other.0) || !self.has_idle_store(other.0) {
                 continue;
             }
-            let heard = self.life_mut(other.0).expect("it is free").replica().answer(wanted);
-            for finding in self.life_mut(id).expect("it is free").replica().hear(other, &heard) {
+            let heard = self.process_mut(other.0).expect("it is free").store.replica.answer(wanted);
+            for finding in
+                self.process_mut(id).expect("it is free").store.replica.hear(other, &heard)
+            {
                 self.found(id, &finding)?;
             }
         }
@@ -79,7 +88,7 @@ impl World {
             (Finding::Outvoted(index, _), Some((wrong, planted, at)))
                 if (id, *index) == (wrong, planted) =>
             {
-                self.life_mut(id).expect("it has found it").give_up();
+                self.with(id, Process::give_up)?;
                 match self.now - at {
                     0..=TOLD_WITHIN => Ok(()),
                     late => Err(format!("agreement: {id} is told after {late} µs")),
@@ -92,30 +101,23 @@ impl World {
     }
 
     fn fetch(&mut self, id: u64) -> Check {
-        let life = self.life_mut(id).expect("it is free");
-        let wanted = life.wants_store();
-        if life.has_store() {
-            return Ok(());
-        }
-        let peers = Vec::from_iter(life.peers().iter().copied());
-        self.lose_watchers(id);
-        let Some(&other) = peers.get(self.chance.below(peers.len() as u64 + 1) as usize) else {
-            return Ok(());
-        };
+        let wanted = self.with(id, Process::wants_store)?;
+        let Some(process) = self.process(id).filter(|it| !it.has_store()) else { return Ok(()) };
+        let peers = Vec::from_iter(process.ports.peers.iter().copied());
+        let Some(other) = self.any_of(&peers) else { return Ok(()) };
         let wanted = wanted.filter(|_| self.net.connects(id, other));
-        let came = wanted.and_then(|index_min| self.life_mut(other)?.offer(index_min));
-        let has_lifecycle = self.has_lifecycles();
-        self.with(id, |life, env| {
-            life.exchange(came, env);
-            if has_lifecycle { life.flush(env) } else { life.transfer_to(other, env) }
+        let came = wanted.and_then(|index_min| self.process_mut(other)?.offer(index_min));
+        self.with(id, |process| {
+            process.exchange(came);
+            Ok(())
         })
     }
 
     /// A member has another store, which a crash does not take back.
     pub(super) fn replaced(&mut self, id: u64) {
         let node = self.nodes.get_mut(&id).expect("an id of ours");
-        if let (true, Some(life)) = (std::mem::take(&mut node.damaged), &node.life) {
-            node.engine = life.engine();
+        if let (true, Some(process)) = (std::mem::take(&mut node.damaged), &node.process) {
+            node.engine = process.engine.clone();
         }
     }
 }

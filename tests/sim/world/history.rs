@@ -1,9 +1,8 @@
 //! What members have applied, held against the invariants.
 
 use super::World;
-use crate::clients::Answer;
 use crate::invariants::Check;
-use crate::member::{Applied, HASHED, News, is_members};
+use crate::member::{Applied, HASHED, News};
 use rusd_mvcc::Row;
 use rusd_state::apply::Effect;
 use rusd_state::lease::Change;
@@ -12,14 +11,14 @@ use rusd_state::replica::EntryContent;
 impl World {
     /// What a member has to say after it was told something.
     pub(super) fn heard(&mut self, id: u64, news: News) -> Check {
-        let News { done, answers, told, installed, caught_up } = news;
-        let planted = self.life(id).and_then(|life| Some((id, life.planted()?, self.now)));
+        let News { done, installed, caught_up } = news;
+        let planted = self.process(id).and_then(|process| Some((id, process.planted?, self.now)));
         self.planted = self.planted.or(planted);
         for one in &caught_up {
             self.in_history(id, one)?;
         }
         if let Some((index, hash)) = installed {
-            self.installed += 1;
+            self.count("installed");
             self.replaced(id);
             self.checks.durable.starts(id, index);
             if hash != 0 && index % HASHED == 0 {
@@ -31,16 +30,7 @@ impl World {
             self.checks.durable.applies(id, one.entry.index, synced)?;
             self.in_history(id, one)?;
         }
-        for (request, result) in answers {
-            if let Some(op) = self.clients.waits_for(request, id) {
-                let one = done.iter().find(|one| one.done.id == request);
-                let index = one.ok_or("an answer to what was not applied")?.entry.index;
-                self.checks.writes.acknowledged(request, index);
-                self.finish(op, Some(Answer::Applied(result)));
-            }
-        }
-        self.told(told)?;
-        self.serve_reads(id)
+        Ok(())
     }
 
     /// An entry was applied, by a running member or at a start.
@@ -57,7 +47,7 @@ impl World {
         self.note(index ^ u64::from(answer) << 32);
         self.checks.machines.applied(id, index, answer, hash.filter(|hash| *hash != 0))?;
         if first {
-            self.checks.writes.logged(done.id, index);
+            self.checks.writes.logged(done.id);
             if let EntryContent::Change(changed) = &done.asked
                 && let Ok(change) = &changed.outcome
             {
@@ -100,7 +90,8 @@ impl World {
                 Ok(())
             }
             Effect::Lease(Change::Revoked { id }) => {
-                let expired = is_members(request);
+                // The IDs that members draw begin with their own.
+                let expired = request >> 48 != 0;
                 self.say(|| format!("lease {} is revoked, expired: {expired}", id.0));
                 self.clients.forget(id.0);
                 self.checks.leases.revoked(id.0, self.now, expired)

@@ -1,51 +1,78 @@
 //! The members' lifecycles, and the faults that only they handle: disks without free space, and
 //! logs that are rolled back.
 
-use super::{Event, World};
-use crate::bug::Bug;
+use super::{Event, UNSAFE_PHASE, World, tasks};
 use crate::invariants::Check;
+use crate::member::Task;
 use rusd_base::ids::MemberId;
-use rusd_cluster::lifecycle::CallKind;
 use rusd_cluster::space::{DiskState, DiskStatus};
 use rusd_pb::raftpb::{Message, MessageType};
 use std::sync::Arc;
 
 /// How long a disk stays without free space at most, in microseconds.
 const OUT_OF_SPACE_MAX: u64 = 8_000_000;
+/// How long some stay so once all else has healed: longer than any pause and notice together.
+const OUT_OF_SPACE_AT_REST: u64 = 12_000_000;
 /// Part of the error with which a member exits whose log was rolled back.
 pub(super) const LOG_BEHIND: &str = "but this member has acknowledged";
 
 impl World {
-    /// Whether members follow their lifecycles. The seeds at which `main.rs` finds the other
-    /// planted bugs assume that they do not.
-    pub(super) fn has_lifecycles(&self) -> bool {
-        matches!(self.bug, None | Some(Bug::LostEntryForgotten))
+    fn disk_state(&self, id: u64) -> DiskState {
+        match &self.nodes[&id] {
+            node if self.now >= node.out_of_space_until => DiskState::HasSpace,
+            node if node.is_exhausted => DiskState::Exhausted,
+            _ => DiskState::Full,
+        }
     }
 
-    /// What DiskKeeper and RaftActor do before a tick.
-    pub(super) fn follow_lifecycle(&mut self, id: u64) {
-        let Some(life) = self.life(id).filter(|_| self.has_lifecycles()) else { return };
-        let disk = |MemberId(of)| match self.nodes.get(&of).filter(|node| node.life.is_some()) {
-            Some(_) if of != id && !self.net.connects(id, of) => DiskState::Unknown,
-            Some(node) if self.now < node.out_of_space_until => DiskState::Full,
-            Some(_) => DiskState::HasSpace,
-            None => DiskState::Unknown,
-        };
-        let (own, status) =
-            (disk(MemberId(id)), DiskStatus::of(life.members(), MemberId(id), disk));
-        let life = self.nodes.get_mut(&id).and_then(|node| node.life.as_mut()).expect("just seen");
-        let lifecycle = life.follow_lifecycle(own, &status);
-        self.states.insert(lifecycle.state().name());
-        if !lifecycle.rules().serves(CallKind::Replicated) {
-            self.lose_watchers(id);
+    /// DiskKeeper's check, and the notices that it sends.
+    pub(super) fn check_disk(&mut self, id: u64) -> Check {
+        let is_reachable =
+            |peer: &u64| self.process(*peer).is_some() && self.net.connects(id, *peer);
+        let (peers, own) =
+            (Vec::from_iter(self.nodes.keys().copied().filter(is_reachable)), self.disk_state(id));
+        let is_due = self.with(id, |process| Ok(process.check_disk(own, &peers)))?;
+        for peer in peers.into_iter().filter(|peer| is_due && *peer != id) {
+            for delay in self.net.arrivals(id, peer, &mut self.chance) {
+                self.post_after(delay, peer, Task::DiskNotice(id, own != DiskState::HasSpace));
+            }
         }
+        self.count(self.process(id).expect("it runs").state().lifecycle.get().state().name());
+        Ok(())
+    }
+
+    /// With full disks as the only fault, all members know of them, and the cluster has a leader.
+    pub(super) fn keep_disks_full(&mut self) -> Check {
+        if !self.plan.lifecycle || self.plan.churn {
+            return Ok(());
+        }
+        let until = UNSAFE_PHASE + OUT_OF_SPACE_AT_REST;
+        for node in self.nodes.values_mut().filter(|_| self.chance.one_in(2)) {
+            (node.out_of_space_until, node.is_exhausted) = (until + 1, false);
+        }
+        self.until(until)?;
+        // A member that waits for lost entries neither votes nor stays up.
+        let is_sound = |id: &u64| self.process(*id).is_some_and(|it| it.ports.lost_entry.is_none());
+        if !self.nodes.keys().all(is_sound) {
+            return Ok(());
+        }
+        for (id, process) in self.nodes.keys().filter_map(|id| Some((*id, self.process(*id)?))) {
+            let known = process.state().disk.status();
+            if **known
+                != DiskStatus::of(process.members(), MemberId(id), |of| self.disk_state(of.0))
+            {
+                return Err(format!("full disks: {id} is wrong about them: {known:?}"));
+            }
+        }
+        self.leader().map(drop).ok_or_else(|| "full disks: no member leads".to_owned())
     }
 
     pub(super) fn lifecycle_fault(&mut self, id: u64, ids: &[u64]) -> Check {
         if self.plan.snapshots || self.plan.churn || self.chance.one_in(2) {
             let until = self.now + self.chance.between(100_000, OUT_OF_SPACE_MAX);
             self.say(|| format!("{id} is out of space until {until}"));
-            self.nodes.get_mut(&id).expect("an id of ours").out_of_space_until = until;
+            (self.node(id).out_of_space_until, self.node(id).is_exhausted) =
+                (until, self.chance.one_in(4));
             return Ok(());
         }
         self.roll_back(id, ids)
@@ -53,7 +80,8 @@ impl World {
 
     /// The newest leader.
     pub(super) fn leader(&self) -> Option<u64> {
-        let standings = self.nodes.keys().filter_map(|id| Some((self.life(*id)?.standing(), *id)));
+        let standings =
+            self.nodes.keys().filter_map(|id| Some((self.process(*id)?.standing(), *id)));
         let leaders = standings.filter(|(standing, _)| standing.is_leader);
         leaders.max_by_key(|(standing, _)| standing.term).map(|(_, id)| id)
     }
@@ -63,13 +91,17 @@ impl World {
     fn roll_back(&mut self, id: u64, ids: &[u64]) -> Check {
         let is_sound = |id: &u64| {
             let node = &self.nodes[id];
-            node.life.as_ref().map_or(node.lost_entry, |life| life.lost_entry()).is_none()
+            node.process
+                .as_ref()
+                .map_or(node.lost_entry, |process| process.ports.lost_entry)
+                .is_none()
         };
         let Some(from) = self.leader().filter(|leader| *leader != id) else { return Ok(()) };
-        let (Some(leader), Some(follower)) = (self.life(from), self.life(id)) else {
+        let (Some(leader), Some(follower)) = (self.process(from), self.process(id)) else {
             return Ok(());
         };
-        let (term, commit) = (leader.standing().term, leader.heartbeat_commit(id));
+        let (matched, _) = leader.raft.raft.driver.progress(MemberId(id)).unwrap_or_default();
+        let (term, commit) = (leader.standing().term, matched.min(leader.standing().committed));
         if follower.standing().term != term || self.rolled_back || !ids.iter().all(is_sound) {
             return Ok(());
         }
@@ -89,7 +121,9 @@ impl World {
         self.start(id)?;
         let msg_type = MessageType::MsgHeartbeat as i32;
         let proof = Message { msg_type, from, to: id, term, commit, ..Message::default() };
-        self.with(id, |life, env| life.step(proof, env))?;
+        if self.process(id).is_some() {
+            self.run_task(id, tasks::step(proof))?;
+        }
         if self.chance.one_in(2) {
             let soon = self.chance.below(300_000);
             self.after(soon, Event::Crash(id));
@@ -101,11 +135,9 @@ impl World {
     /// A member has exited for its lost entries, which only another leader sends again.
     pub(super) fn exit_behind(&mut self, id: u64) -> Check {
         self.crash(id);
-        let Some(leader) = self.leader().filter(|leader| self.is_free(*leader)) else {
-            return Ok(());
-        };
+        let Some(leader) = self.leader() else { return Ok(()) };
         let others = self.nodes.keys().copied().filter(|other| ![id, leader].contains(other));
         let Some(to) = others.max() else { return Ok(()) };
-        self.with(leader, |life, env| life.transfer_to(to, env))
+        self.transfer(leader, to)
     }
 }

@@ -3,7 +3,8 @@
 
 use super::{Event, Node, TICK, World};
 use crate::invariants::Check;
-use crate::member::Life;
+use crate::member::{Process, Task};
+use futures_util::FutureExt as _;
 use rusd_base::ids::MemberId;
 use rusd_cluster::members::{self, Member, Members, PeerChange};
 use rusd_cluster::reconfig::{self, Reach};
@@ -34,17 +35,14 @@ impl World {
         }
         let pause = self.chance.between(20_000, PAUSE_MAX);
         self.after(pause, Event::Operate);
-        let serving = self.free_to_serve();
-        if serving.is_empty() {
-            return Ok(());
-        }
-        let at = serving[self.chance.below(serving.len() as u64) as usize];
-        let table = self.life(at).expect("it serves").members().clone();
-        let Some((at, mut change)) = self.choose(at, &table) else { return Ok(()) };
+        let Some(at) = self.any_of(&self.serving()) else { return Ok(()) };
+        let table = self.process(at).expect("it serves").members().clone();
+        let Some((at, change)) = self.choose(at, &table) else { return Ok(()) };
         self.say(|| format!("{at} is asked for {change:?}"));
         self.changes += 1;
-        change.id = OPERATORS | self.changes;
-        self.with(at, |life, env| life.change(change, env))
+        let raft = self.process(at).expect("it serves").handle.clone();
+        let changed = async move { raft.change_members(change).await.ok().and(None) };
+        self.call(OPERATORS | self.changes, at, changed.boxed_local())
     }
 
     fn choose(&mut self, at: u64, table: &Members) -> Option<(u64, ConfChange)> {
@@ -80,10 +78,11 @@ impl World {
 
     /// As the member that leads does, which alone knows how far a learner is.
     fn promote(&self, learner: u64) -> Option<(u64, ConfChange)> {
-        let ready =
-            |id: &u64| self.life(*id).is_some_and(|life| life.is_ready(learner) == Ok(true));
-        let leader = self.free_to_serve().into_iter().find(ready)?;
-        let allowed = reconfig::may_promote(self.life(leader)?.members());
+        let progress =
+            |id: u64| self.process(id)?.raft.raft.driver.progress(MemberId(learner)).ok();
+        let is_ready = |id: &u64| progress(*id).is_some_and(|(theirs, own)| theirs * 10 >= own * 9);
+        let leader = self.serving().into_iter().find(is_ready)?;
+        let allowed = reconfig::may_promote(self.process(leader)?.members());
         self.allows(allowed).then(|| (leader, members::promote_change(MemberId(learner))))
     }
 
@@ -92,7 +91,7 @@ impl World {
     }
 
     fn reach(&self, from: u64, to: MemberId) -> Reach {
-        let there = from == to.0 || self.life(to.0).is_some() && self.net.connects(from, to.0);
+        let there = from == to.0 || self.process(to.0).is_some() && self.net.connects(from, to.0);
         if there { Reach::Connected } else { Reach::Down }
     }
 
@@ -119,14 +118,14 @@ impl World {
 
     /// A member without data asks the others who they are. `None` if it does not start now.
     pub(super) fn join(&mut self, id: u64) -> Option<BTreeSet<u64>> {
-        let lives = || self.nodes.values().filter_map(|node| node.life.as_ref());
-        let knows = |life: &&Life| life.members().get(MemberId(id)).is_some();
-        if let Some(life) = lives().find(knows) {
-            let others = life.members().iter().map(|member| member.id);
+        let processes = || self.nodes.values().filter_map(|node| node.process.as_ref());
+        let knows = |process: &&Process| process.members().get(MemberId(id)).is_some();
+        if let Some(process) = processes().find(knows) {
+            let others = process.members().iter().map(|member| member.id);
             return Some(others.filter(|other| *other != id).collect());
         }
-        if lives().any(|life| life.members().is_removed(MemberId(id))) {
-            self.nodes.get_mut(&id).expect("a member of ours").gone = true;
+        if processes().any(|process| process.members().is_removed(MemberId(id))) {
+            self.node(id).gone = true;
         } else {
             self.after(RETRY, Event::Start(id));
         }
@@ -134,22 +133,17 @@ impl World {
     }
 
     /// Whoever was removed ends for good.
-    pub(super) fn leave(&mut self, id: u64, incarnation: u64) {
-        let node = &self.nodes[&id];
-        if node.life.is_none() || node.incarnation != incarnation {
-            return;
-        }
+    pub(super) fn leave(&mut self, id: u64) {
         if self.is_needed(id) {
-            let node = self.nodes.get_mut(&id).expect("just seen");
-            if node.asks_again_at <= self.now {
-                node.asks_again_at = self.now + RETRY;
-                self.after(RETRY, Event::Leave(id, incarnation));
+            if self.nodes[&id].asks_again_at <= self.now {
+                self.node(id).asks_again_at = self.now + RETRY;
+                self.post_after(RETRY, id, Task::Exit);
             }
             return;
         }
         self.say(|| format!("{id} ends for good"));
         self.stop(id);
-        self.nodes.get_mut(&id).expect("just seen").gone = true;
+        self.node(id).gone = true;
     }
 
     /// Whether the only voter that is left has not got the removal on disk for good: it would need
@@ -165,20 +159,17 @@ impl World {
 
     /// Whether a member knows that another was removed.
     pub(super) fn is_removed(&self, id: u64, by: u64) -> bool {
-        self.life(by).is_some_and(|life| life.members().is_removed(MemberId(id)))
+        self.process(by).is_some_and(|process| process.members().is_removed(MemberId(id)))
     }
 
     /// A member dials the others, as its transport always does. One that knows of its removal says
     /// so, which ends it.
     pub(super) fn dial(&mut self, id: u64) {
-        let Some(life) = self.life(id) else { return };
+        let Some(process) = self.process(id) else { return };
         let tells = |peer: &&u64| self.net.connects(id, **peer) && self.is_removed(id, **peer);
-        if life.peers().iter().find(tells).is_some() {
+        if process.ports.peers.iter().find(tells).is_some() {
             let delay = self.chance.between(100, 5_000);
-            self.after(delay, Event::Leave(id, self.nodes[&id].incarnation));
-        } else if self.safe && !self.checks.members.is_one(id) {
-            // All that it knows have gone, and nobody tells it.
-            self.lose_watchers(id);
+            self.post_after(delay, id, Task::Exit);
         }
     }
 }

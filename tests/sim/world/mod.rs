@@ -2,28 +2,28 @@
 //! seed decides everything.
 
 mod calls;
-mod deeds;
 mod faults;
 mod healing;
 mod history;
 mod lifecycle;
 mod members;
+mod tasks;
 mod watchers;
 
+use self::calls::Response;
 use crate::bug::Bug;
 use crate::clients::{CLIENTS, Clients};
 use crate::clock::Clock;
 use crate::disk::{Disk, Engine, State};
 use crate::invariants::{Check, Invariants};
-use crate::member::{Deed, Env, Life, found};
+use crate::member::{Process, THREADS, Task, Thread, found};
 use crate::net::Net;
 use crate::plan::Plan;
-use rusd_mvcc::watch::StreamId;
+use rusd::simulation::{ToRaft, Watching};
 use rusd_pb::raftpb::{ConfState, Message};
 use rusd_raft::node::Acknowledged;
 use rusd_testkit::{TestRng, mix};
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -39,27 +39,23 @@ const SAFE_PHASE: u64 = 30_000_000;
 const WATCHERS: u64 = 4;
 /// A member whose process is started again at once is back in this time.
 const QUICK_START_MAX: u64 = 2_000;
-/// What an ordinary save takes at most.
-const SAVE_MAX: u64 = 3_000;
-/// What one takes at most on a bad day.
-const SAVE_MAX_SLOW: u64 = 900_000;
-/// What one takes at most that hangs.
-const SAVE_MAX_STALLED: u64 = 4_000_000;
+
 enum Event {
+    /// Time for what a member's transport, DiskKeeper and StoreActor do periodically.
     Tick(u64),
     Deliver(Message),
-    /// A snapshot with its state, and the sender's life.
+    /// A snapshot with its state, and the sender's incarnation.
     Receive(Message, Box<State>, u64),
-    /// A deed of a member's life, if it still lives it.
-    Do(u64, u64, Deed),
+    /// A task is due, if the member is still in this incarnation.
+    Post(u64, u64, Box<Task>),
+    /// The same for the next task of a thread.
+    Run(u64, u64, Thread),
     Client(u64),
     Timeout(u64),
     Fault,
     /// It loses power for a moment.
     Crash(u64),
     Start(u64),
-    /// A removed member ends, if it still lives this life.
-    Leave(u64, u64),
     /// Somebody wants a change of members.
     Operate,
     Watch(u64),
@@ -69,29 +65,23 @@ enum Event {
 struct Node {
     disk: Disk,
     engine: Arc<Engine>,
-    life: Option<Life>,
+    process: Option<Process>,
     incarnation: u64,
-    /// Raft's part of it waits for the disk until then.
-    busy_until: u64,
-    /// Its store is behind until then.
-    behind_until: u64,
+    /// For each thread, its tasks, and until when it is blocked.
+    threads: [(VecDeque<Task>, u64); THREADS],
     /// All of it stands still until then.
     paused_until: u64,
-    next_save_fails: bool,
-    /// On their way to the store, which takes them in order, and from there back to raft.
-    to_store: VecDeque<Deed>,
-    to_raft: VecDeque<Deed>,
-    /// On their way from the thread that writes the log to raft.
-    from_disk: VecDeque<Deed>,
     slow_disk: bool,
     /// Its store cannot be read.
     damaged: bool,
     /// What its store had applied at the end of its last life; 0 if it had none.
     applied_before: u64,
     /// No save succeeds until then.
-    disk_full_until: u64,
+    saves_fail_until: u64,
     /// Its disk has no free space until then, beyond what its log has reserved.
     out_of_space_until: u64,
+    /// Meanwhile, that reserve is used up too.
+    is_exhausted: bool,
     /// The marker of a log that has lost entries.
     lost_entry: Option<Acknowledged>,
     clock: Clock,
@@ -103,60 +93,15 @@ struct Node {
     asks_again_at: u64,
 }
 
-impl Node {
-    /// What the event says: for a mailbox only that its next message is due, so that none overtakes
-    /// another.
-    fn post(&mut self, deed: Deed) -> Deed {
-        match deed {
-            Deed::Tell(_) => {
-                self.to_store.push_back(deed);
-                Deed::NextToStore
-            }
-            Deed::Changed(_) => {
-                self.to_raft.push_back(deed);
-                Deed::NextToRaft
-            }
-            Deed::Secured(_) | Deed::Saved(_) => {
-                self.from_disk.push_back(deed);
-                Deed::NextFromDisk
-            }
-            other => other,
-        }
-    }
-
-    fn take(&mut self, deed: Deed) -> Deed {
-        match deed {
-            Deed::NextToStore => self.to_store.pop_front().expect("one for each event"),
-            Deed::NextToRaft => self.to_raft.pop_front().expect("one for each event"),
-            Deed::NextFromDisk => self.from_disk.pop_front().expect("one for each event"),
-            other => other,
-        }
-    }
-}
+/// How often each kind of thing has happened, and for how many ticks members were in each state.
+pub type Counts = BTreeMap<&'static str, usize>;
 
 /// What a run came to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// Over everything that happened, in order.
+    /// A hash of everything that happened, in order.
     pub trace: u64,
-    pub steps: u64,
-    pub entries: u64,
-    pub terms: usize,
-    pub writes: usize,
-    pub reads: usize,
-    pub events: usize,
-    pub expired: usize,
-    pub crashes: u64,
-    pub installed: u64,
-    /// Stores that were exchanged, and starts that were refused for a log that was cut.
-    pub damage: (u64, u64),
-    /// Configurations that there were, and members that have applied their own removal.
-    pub members: (usize, usize),
-    /// What was done, and refused, while authentication was on.
-    pub permissions: (usize, usize),
-    /// The states of the lifecycle that members were in.
-    pub states: BTreeSet<&'static str>,
-    /// What was violated, if anything.
+    pub counts: Counts,
     pub violation: Option<String>,
 }
 
@@ -168,26 +113,23 @@ pub struct World {
     chance: TestRng,
     start: Instant,
     now: u64,
-    queue: BinaryHeap<Reverse<(u64, u64)>>,
-    events: BTreeMap<u64, Event>,
+    /// By time and sequence number.
+    events: BTreeMap<(u64, u64), Box<Event>>,
     sequence: u64,
     nodes: BTreeMap<u64, Node>,
     net: Net,
     clients: Clients,
     checks: Invariants,
-    /// By watcher: where it is attached.
-    watchers: BTreeMap<u64, (u64, u64, StreamId)>,
+    /// By operation: the member that was called, and its response.
+    calls: BTreeMap<u64, (u64, Response)>,
+    /// By watcher: its member, that member's incarnation, and its stream.
+    watchers: BTreeMap<u64, (u64, u64, Watching)>,
     streams: u64,
     trace: u64,
-    steps: u64,
-    crashes: u64,
-    installed: u64,
+    counts: Counts,
     /// Changes of members that were asked for, and the newest id of one.
     changes: u64,
     newest_member: u64,
-    exchanged: u64,
-    cut_logs: u64,
-    states: BTreeSet<&'static str>,
     /// No further log is to be rolled back.
     rolled_back: bool,
     /// Who has applied which entry in another way, and when.
@@ -208,24 +150,25 @@ pub fn narrate(seed: u64, bug: Option<Bug>) -> Report {
 }
 
 fn play(mut world: World) -> Report {
+    // The handles make timeouts, which need a runtime. Nothing drives it, so none ever fires.
+    let tokio = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    let _context = tokio.enter();
     let violation = world.run().err();
-    Report {
-        trace: world.trace,
-        steps: world.steps,
-        entries: world.checks.log.newest().0,
-        terms: world.checks.elections.count(),
-        writes: world.checks.writes.count(),
-        reads: world.checks.reads.count,
-        events: world.checks.watches.count,
-        expired: world.checks.leases.expired,
-        crashes: world.crashes,
-        installed: world.installed,
-        damage: (world.exchanged, world.cut_logs),
-        members: world.checks.members.count(),
-        permissions: world.checks.permissions.count(),
-        states: world.states,
-        violation,
-    }
+    let World { trace, mut counts, checks, .. } = world;
+    let ((configurations, removed), (permitted, refused)) =
+        (checks.members.count(), checks.permissions.count());
+    counts.extend([
+        ("terms", checks.elections.count()),
+        ("writes", checks.writes.count),
+        ("reads", checks.reads.count),
+        ("events", checks.watches.count),
+        ("expired", checks.leases.expired),
+        ("configurations", configurations),
+        ("removed", removed),
+        ("permitted", permitted),
+        ("refused", refused),
+    ]);
+    Report { trace, counts, violation }
 }
 
 impl World {
@@ -244,23 +187,18 @@ impl World {
             chance: TestRng::new(seed),
             start: Instant::now(),
             now: 0,
-            queue: BinaryHeap::new(),
             events: BTreeMap::new(),
             sequence: 0,
             nodes: (1..=plan.founders).map(founder).collect(),
             net: Net::default(),
             checks: Invariants::default(),
+            calls: BTreeMap::new(),
             watchers: BTreeMap::new(),
             streams: 0,
             trace: 0,
-            steps: 0,
-            crashes: 0,
-            installed: 0,
+            counts: Counts::new(),
             changes: 0,
             newest_member: plan.founders,
-            exchanged: 0,
-            cut_logs: 0,
-            states: BTreeSet::new(),
             rolled_back: false,
             planted: None,
             safe: false,
@@ -270,8 +208,7 @@ impl World {
 
     fn after(&mut self, delay: u64, event: Event) {
         self.sequence += 1;
-        self.queue.push(Reverse((self.now + delay, self.sequence)));
-        self.events.insert(self.sequence, event);
+        self.events.insert((self.now + delay, self.sequence), Box::new(event));
     }
 
     /// For whoever looks at one seed.
@@ -281,6 +218,10 @@ impl World {
         }
     }
 
+    fn count(&mut self, what: &'static str) {
+        *self.counts.entry(what).or_default() += 1;
+    }
+
     fn note(&mut self, what: u64) {
         self.trace = mix(self.trace.rotate_left(7) ^ what);
     }
@@ -288,8 +229,8 @@ impl World {
     fn run(&mut self) -> Check {
         let ids: Vec<u64> = self.nodes.keys().copied().collect();
         for id in ids {
-            self.start(id)?;
             let first = self.chance.below(if self.plan.ties { TICK / 10 } else { TICK });
+            self.after(first, Event::Start(id));
             self.after(first, Event::Tick(id));
         }
         for client in 0..CLIENTS {
@@ -304,22 +245,17 @@ impl World {
         }
         self.until(UNSAFE_PHASE)?;
         self.heal()?;
+        self.keep_disks_full()?;
         self.until(UNSAFE_PHASE + SAFE_PHASE)?;
         self.end()
     }
 
     fn until(&mut self, end: u64) -> Check {
-        while let Some(Reverse((at, number))) = self.queue.pop() {
-            let event = self.events.remove(&number).expect("every number has its event");
-            if at > end {
-                self.queue.push(Reverse((at, number)));
-                self.events.insert(number, event);
-                break;
-            }
+        while let Some(next) = self.events.first_entry().filter(|next| next.key().0 <= end) {
+            let ((at, number), event) = next.remove_entry();
             self.now = at;
-            self.steps += 1;
             self.note(at ^ number << 40);
-            self.happen(event)?;
+            self.happen(*event)?;
         }
         self.now = end;
         Ok(())
@@ -327,159 +263,83 @@ impl World {
 
     fn happen(&mut self, event: Event) -> Check {
         match event {
-            Event::Tick(id) if self.nodes[&id].gone => Ok(()),
-            Event::Tick(id) => {
-                let late = self.chance.below(2_000);
-                self.after(TICK + late, Event::Tick(id));
-                self.dial(id);
-                self.look_after_store(id)?;
-                if self.nodes[&id].paused_until <= self.now {
-                    self.with(id, |life, env| {
-                        life.revoke_expired(env);
-                        Ok(())
-                    })?;
-                }
-                if self.is_free(id) {
-                    self.follow_lifecycle(id);
-                    let leader = self.life(id).map_or(0, |life| life.standing().leader.0);
-                    let refuses = self.refuses(leader, id);
-                    self.with(id, |life, env| {
-                        if refuses {
-                            life.refused_by(leader);
-                        }
-                        life.tick(env)
-                    })?;
-                }
-                Ok(())
+            Event::Tick(id) if self.nodes[&id].gone => {}
+            Event::Tick(id) => self.tick(id)?,
+            Event::Deliver(message) => self.deliver(message),
+            Event::Receive(message, state, sender) => self.receive(message, *state, sender),
+            Event::Post(id, incarnation, task) if self.is_in(id, incarnation) => {
+                self.post(id, *task)
             }
-            Event::Deliver(message) => {
-                let to = message.to;
-                if let Some(wait) = self.wait_of(to).filter(|wait| *wait > 0) {
-                    self.after(wait, Event::Deliver(message));
-                    return Ok(());
-                }
-                self.note(u64::from(message.msg_type as u32) ^ message.index << 8);
-                if self.is_removed(message.from, to) {
-                    return Ok(());
-                }
-                if !self.safe && !self.is_calm() {
-                    self.disturb_catching_up(&message);
-                }
-                self.with(to, |life, env| life.step(message, env))
+            Event::Run(id, incarnation, thread) if self.is_in(id, incarnation) => {
+                self.run_next(id, thread)?
             }
-            Event::Receive(message, state, sender) => self.receive(message, state, sender),
-            Event::Do(id, incarnation, deed) => self.deed(id, incarnation, deed),
-            Event::Client(client) => self.client(client),
-            Event::Timeout(op) => {
-                self.finish(op, None);
-                Ok(())
-            }
-            Event::Fault => self.fault(),
-            Event::Crash(id) => {
-                self.crash_for(id, QUICK_START_MAX);
-                Ok(())
-            }
-            Event::Start(id) => self.start(id),
-            Event::Leave(id, incarnation) => {
-                self.leave(id, incarnation);
-                Ok(())
-            }
-            Event::Operate => self.operate(),
-            Event::Watch(watcher) => {
-                self.attach(watcher);
-                Ok(())
-            }
+            Event::Post(..) | Event::Run(..) => {}
+            Event::Client(client) => self.client(client)?,
+            Event::Timeout(op) => self.finish(op, None),
+            Event::Fault => self.fault()?,
+            Event::Crash(id) => self.crash_for(id, QUICK_START_MAX),
+            Event::Start(id) => self.start(id)?,
+            Event::Operate => self.operate()?,
+            Event::Watch(watcher) => self.watch(watcher)?,
         }
+        Ok(())
+    }
+
+    fn tick(&mut self, id: u64) -> Check {
+        let late = self.chance.below(2_000);
+        self.after(TICK + late, Event::Tick(id));
+        self.dial(id);
+        let Some(process) = self.process(id).filter(|_| self.is_awake(id)) else { return Ok(()) };
+        let leader = process.standing().leader;
+        if self.refuses(leader.0, id) {
+            self.post(id, Task::Raft(ToRaft::Refused(leader)));
+        }
+        self.check_disk(id)?;
+        self.look_after_store(id)
     }
 
     /// Whether a member finds nobody listening where another should be. Now and then it errs.
     fn refuses(&self, other: u64, id: u64) -> bool {
-        let is_down = self.nodes.get(&other).is_some_and(|node| node.life.is_none());
+        let is_down = self.nodes.get(&other).is_some_and(|node| node.process.is_none());
         is_down || (self.now / TICK + id).is_multiple_of(FALSE_REFUSAL_EVERY)
     }
 
-    /// Whether a member lives and has nothing else to do.
-    fn is_free(&self, id: u64) -> bool {
-        self.wait_of(id) == Some(0)
+    fn process(&self, id: u64) -> Option<&Process> {
+        self.nodes.get(&id)?.process.as_ref()
     }
 
-    /// How long a member that lives is still busy.
-    fn wait_of(&self, id: u64) -> Option<u64> {
-        let node = self.nodes.get(&id).filter(|node| node.life.is_some())?;
-        Some(node.busy_until.max(node.paused_until).saturating_sub(self.now))
+    fn node(&mut self, id: u64) -> &mut Node {
+        self.nodes.get_mut(&id).expect("an ID of ours")
     }
 
-    /// Has a member do something, and sees to what comes of it.
-    fn with(&mut self, id: u64, work: impl FnOnce(&mut Life, &mut Env<'_>) -> Check) -> Check {
-        self.with_result(id, work).map(|_| ())
+    /// Whether a member runs, and has not been restarted since.
+    fn is_in(&self, id: u64, incarnation: u64) -> bool {
+        self.process(id).is_some() && self.nodes[&id].incarnation == incarnation
     }
 
-    fn with_result<T: Default>(
-        &mut self,
-        id: u64,
-        work: impl FnOnce(&mut Life, &mut Env<'_>) -> Result<T, String>,
-    ) -> Result<T, String> {
-        let Some(node) = self.nodes.get_mut(&id) else { return Ok(T::default()) };
-        let Some(life) = node.life.as_mut() else { return Ok(T::default()) };
-        let longest = match self.chance.below(20) {
-            0 if node.slow_disk => SAVE_MAX_STALLED,
-            1..=6 if node.slow_disk => SAVE_MAX_SLOW,
-            _ => SAVE_MAX,
-        };
-        let save_takes = self.chance.between(50, longest);
-        let full = self.now < node.disk_full_until;
-        let mut env = Env {
-            now: self.start + Duration::from_micros(node.clock.at(self.now)),
-            micros: self.now,
-            chance: &mut self.chance,
-            bug: self.bug,
-            save_takes,
-            save_fails: full || std::mem::take(&mut node.next_save_fails),
-            took: 0,
-            deeds: Vec::new(),
-        };
-        let done = work(life, &mut env);
-        let (took, deeds) = (env.took, env.deeds);
-        node.busy_until = node.busy_until.max(self.now + took);
-        let incarnation = node.incarnation;
-        for (delay, deed) in deeds {
-            // What has to do with the store comes a little later: it is another thread.
-            let more = match deed {
-                Deed::Send(_) | Deed::Leads { .. } | Deed::SendState(..) => 0,
-                _ => self.chance.between(20, 2_000),
-            };
-            let node = self.nodes.get_mut(&id).expect("it has just worked");
-            let deed = node.post(deed);
-            self.after(delay + more, Event::Do(id, incarnation, deed));
-        }
-        match done {
-            Ok(value) => Ok(value),
-            Err(error) if error == SAVE_FAILED => {
-                self.crash(id);
-                Ok(T::default())
-            }
-            Err(error) if self.plan.lifecycle && error.contains(lifecycle::LOG_BEHIND) => {
-                self.exit_behind(id).map(|()| T::default())
-            }
-            Err(error) => Err(error),
-        }
+    /// Whether a member runs, and is not paused.
+    fn is_awake(&self, id: u64) -> bool {
+        self.process(id).is_some() && self.nodes[&id].paused_until <= self.now
     }
 
-    fn life(&self, id: u64) -> Option<&Life> {
-        self.nodes.get(&id)?.life.as_ref()
+    /// What a member's clock shows.
+    fn clock(&self, id: u64) -> Instant {
+        self.start + Duration::from_micros(self.nodes[&id].clock.at(self.now))
     }
 
-    /// Members that clients can talk to.
+    /// Whether clients call a member. In the end they avoid one that was removed without knowing.
+    fn serves(&self, id: u64) -> bool {
+        self.process(id).is_some_and(Process::serves)
+            && (!self.safe || self.checks.members.is_one(id))
+    }
+
+    /// The members that would take a call now.
     fn serving(&self) -> Vec<u64> {
-        let lives = self.nodes.iter().filter_map(|(id, node)| Some((*id, node.life.as_ref()?)));
-        // In the end nobody goes to one that was removed and has not been told.
-        let known = |id: u64| !self.safe || self.checks.members.is_one(id);
-        lives.filter(|(id, life)| life.serves() && known(*id)).map(|(id, _)| id).collect()
+        self.nodes.keys().copied().filter(|id| self.serves(*id) && self.is_awake(*id)).collect()
     }
 
-    /// The same, if their raft does not wait for its disk.
-    fn free_to_serve(&self) -> Vec<u64> {
-        self.serving().into_iter().filter(|id| self.is_free(*id)).collect()
+    fn any_of(&mut self, ids: &[u64]) -> Option<u64> {
+        (!ids.is_empty()).then(|| ids[self.chance.below(ids.len() as u64) as usize])
     }
 
     /// Everybody has caught up, and nothing is missing.
@@ -487,33 +347,35 @@ impl World {
         let newest = self.checks.log.newest().0;
         let ConfState { voters, learners, .. } = self.checks.members.newest().1;
         let members: BTreeSet<u64> = voters.into_iter().chain(learners).collect();
+        self.checks.leases.end()?;
         let mut hashes = BTreeSet::new();
         for (id, node) in &mut self.nodes {
             if !members.contains(id) {
                 // One whose members have all gone is told by nobody.
                 let told = |peer: &u64| members.contains(peer);
-                if node.life.as_ref().is_some_and(|life| life.peers().iter().any(told)) {
+                if node.process.as_ref().is_some_and(|process| process.ports.peers.iter().any(told))
+                {
                     return Err(format!("liveness: {id} was removed and goes on"));
                 }
                 continue;
             }
-            let life = node.life.as_mut().ok_or_else(|| format!("liveness: {id} is down"))?;
-            if life.applied != newest {
+            let process = node.process.as_mut().ok_or_else(|| format!("liveness: {id} is down"))?;
+            if process.applied() != newest {
                 return Err(format!(
                     "liveness: {id} has applied {}, the log has {newest}; {:?}",
-                    life.applied,
-                    life.standing()
+                    process.applied(),
+                    process.standing()
                 ));
             }
-            if !life.has_store() {
+            if !process.has_store() {
                 return Err(format!("liveness: {id} has no store"));
             }
-            hashes.insert(life.hash());
-            if life.leases() != self.checks.leases.there() {
-                return Err(format!("leases: {id} has others than the log says"));
+            hashes.insert(process.hash());
+            if !process.lessor.leases.granted().is_empty() {
+                return Err(format!("leases: {id} has some that should be gone"));
             }
         }
-        if self.planted.is_some() && self.exchanged + self.installed == 0 {
+        if self.planted.is_some() && !self.counts.contains_key("installed") {
             return Err("agreement: the store that is wrong was not exchanged".to_owned());
         }
         if hashes.len() > 1 {
@@ -522,10 +384,6 @@ impl World {
         if !self.clients.answered_at_rest {
             return Err("liveness: nobody was answered after the faults".to_owned());
         }
-        self.checks.writes.end(newest)?;
         self.checks.watches.end(WATCHERS)
     }
 }
-
-/// What a save says that a fault makes fail.
-pub const SAVE_FAILED: &str = "the disk does not take it";

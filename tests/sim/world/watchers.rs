@@ -1,72 +1,71 @@
-//! Watchers, who move on when their member goes.
+//! Watchers of all keys. They read their streams at uneven times, and move on when their member
+//! stops serving.
 
 use super::{Event, World};
 use crate::bug::Bug;
 use crate::invariants::Check;
-use rusd_mvcc::watch::{Delivery, Event as Change, StreamId};
-use std::sync::Arc;
+use futures_util::FutureExt as _;
+use rusd::simulation::Notice;
+use rusd_mvcc::watch::{Spec, StreamId};
+
+/// Between two reads of a stream at most, in microseconds: usually, and for a slow client.
+const PAUSE_MAX: u64 = 100_000;
+const PAUSE_MAX_SLOW: u64 = 600_000;
+/// One in so many reads is slow, and one in so many is followed by a request for progress.
+const READS_PER_ODD_ONE: u64 = 5;
 
 impl World {
-    pub(super) fn told(&mut self, told: Vec<(StreamId, Delivery)>) -> Check {
-        for (stream, delivery) in told {
-            let Some(watcher) = self.watcher_of(stream) else { continue };
-            for item in delivery.items {
-                let seen = |event: &Arc<Change>| (event.mod_revision, event.key.to_vec());
-                let seen: Vec<_> = item.events.iter().map(seen).collect();
-                self.note(seen.len() as u64 ^ stream.0 << 20);
-                self.checks.watches.gets(watcher, &seen)?;
+    pub(super) fn watch(&mut self, watcher: u64) -> Check {
+        let is_slow = self.chance.one_in(READS_PER_ODD_ONE);
+        let pause = self.chance.between(1_000, if is_slow { PAUSE_MAX_SLOW } else { PAUSE_MAX });
+        self.after(pause, Event::Watch(watcher));
+        let Some((id, incarnation, mut stream)) = self.watchers.remove(&watcher) else {
+            return self.attach(watcher);
+        };
+        if !self.is_in(id, incarnation) || !self.serves(id) {
+            return Ok(());
+        }
+        while let Some(Some(notice)) = stream.next().now_or_never() {
+            match notice {
+                Notice::Events(delivery) => {
+                    for item in delivery.items {
+                        let events =
+                            item.events.iter().map(|it| (it.mod_revision, it.key.to_vec()));
+                        self.note(item.revision as u64 ^ stream.number() << 20);
+                        self.checks.watches.gets(watcher, &Vec::from_iter(events))?;
+                    }
+                }
+                Notice::Progress { revision, .. } => {
+                    self.checks.watches.progress(watcher, revision)?
+                }
+                Notice::Compacted { compact_revision, .. } => {
+                    self.checks.watches.skip(watcher, compact_revision);
+                    return Ok(());
+                }
+                Notice::Created { .. } | Notice::Canceled { .. } | Notice::Done => {}
             }
         }
-        Ok(())
-    }
-
-    pub(super) fn watcher_of(&self, stream: StreamId) -> Option<u64> {
-        let mut attached = self.watchers.iter();
-        attached.find(|(_, at)| at.2 == stream).map(|(watcher, _)| *watcher)
-    }
-
-    /// Whoever watches at a member looks for another.
-    pub(super) fn lose_watchers(&mut self, id: u64) {
-        let there = self.watchers.iter().filter(|(_, at)| at.0 == id);
-        let there: Vec<u64> = there.map(|(watcher, _)| *watcher).collect();
-        for watcher in there {
-            self.detach(watcher);
-            let pause = self.chance.between(1_000, 500_000);
-            self.after(pause, Event::Watch(watcher));
+        if self.chance.one_in(READS_PER_ODD_ONE) {
+            stream.progress();
         }
+        self.watchers.insert(watcher, (id, incarnation, stream));
+        // For what the stream has sent to WatchHub.
+        self.with(id, |_| Ok(()))
     }
 
-    fn detach(&mut self, watcher: u64) {
-        if let Some((id, incarnation, stream)) = self.watchers.remove(&watcher)
-            && let Some(node) = self.nodes.get_mut(&id)
-            && node.incarnation == incarnation
-            && let Some(life) = node.life.as_mut()
-        {
-            life.unwatch(stream);
-        }
-    }
-
-    /// A watcher goes to some member that lives, from where it is.
-    pub(super) fn attach(&mut self, watcher: u64) {
-        self.detach(watcher);
-        let up: Vec<u64> = self.serving();
-        if up.is_empty() {
-            self.after(200_000, Event::Watch(watcher));
-            return;
-        }
-        let id = up[self.chance.below(up.len() as u64) as usize];
+    /// A watcher goes to any member that serves, and goes on from the revision that it needs next.
+    fn attach(&mut self, watcher: u64) -> Check {
+        let Some(id) = self.any_of(&self.serving()) else { return Ok(()) };
         self.streams += 1;
-        let stream = StreamId(self.streams);
+        let process = self.process(id).expect("it serves");
         let mut start = self.checks.watches.next(watcher);
         if self.bug == Some(Bug::HistorySkipped) {
-            let node = &self.nodes[&id];
-            start = start.max(node.life.as_ref().map_or(0, |life| life.revision() + 1));
+            start = start.max(process.machine().revision() + 1);
         }
         self.say(|| format!("watcher {watcher} goes to {id}, from revision {start}"));
+        let stream = process.open_watch_stream(StreamId(self.streams));
+        stream.create(0, start, Spec::new(&[0], &[0], false, false));
         self.watchers.insert(watcher, (id, self.nodes[&id].incarnation, stream));
-        let _ = self.with(id, |life, env| {
-            life.watch(stream, start, env);
-            Ok(())
-        });
+        self.with(id, |_| Ok(()))
     }
 }

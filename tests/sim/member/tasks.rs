@@ -1,0 +1,113 @@
+//! What takes the place of actix in a member: every message and timer becomes a [`Task`], which the
+//! world runs on a simulated thread.
+
+use crate::disk::State;
+use rusd::simulation::{Fed, Mailbox, ToLeaseKeeper, ToRaft, ToStore, WalSynced, WatchRequest};
+use rusd_base::clock::Clock;
+use rusd_mvcc::Looked;
+use rusd_mvcc::watch::Outcome;
+use rusd_pb::raftpb::Message;
+use rusd_state::replica::CatchUp;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+/// One step of an actor, or something that leaves the member.
+#[expect(clippy::large_enum_variant, reason = "a task is moved only a few times")]
+pub enum Task {
+    Raft(ToRaft),
+    Synced(WalSynced),
+    RaftTimer,
+    Store(Box<ToStore>),
+    /// The checkpointer has opened the leader's snapshot at this index.
+    SnapshotOpened(u64),
+    /// The same for another member's store.
+    StoreOpened(Box<State>, CatchUp),
+    Compact,
+    CompactionScanned(Looked),
+    Leases(ToLeaseKeeper),
+    LeaseTimer,
+    Watch(WatchRequest),
+    Feed(Fed),
+    HistoryScanned(Outcome),
+    /// A peer reports whether its disk is full.
+    DiskNotice(u64, bool),
+    Send(Message),
+    SendSnapshot(Message, Box<State>),
+    /// The member was removed, and exits.
+    Exit,
+}
+
+/// Runs its tasks in the order in which they were posted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Thread {
+    Raft,
+    Store,
+    LeaseKeeper,
+    WatchHub,
+    DiskKeeper,
+}
+
+pub const THREADS: usize = Thread::DiskKeeper as usize + 1;
+
+impl Task {
+    /// `None` for what leaves the member.
+    pub fn thread(&self) -> Option<Thread> {
+        use Task::*;
+        Some(match self {
+            Raft(_) | Synced(_) | RaftTimer => Thread::Raft,
+            Store(_) | SnapshotOpened(_) | StoreOpened(..) => Thread::Store,
+            Compact | CompactionScanned(_) => Thread::Store,
+            Leases(_) | LeaseTimer => Thread::LeaseKeeper,
+            Watch(_) | Feed(_) | HistoryScanned(_) => Thread::WatchHub,
+            DiskNotice(..) => Thread::DiskKeeper,
+            Send(_) | SendSnapshot(..) | Exit => return None,
+        })
+    }
+}
+
+/// A member's clock, and the tasks that the running task posts. Times are in microseconds.
+pub struct Runtime {
+    now: Mutex<Instant>,
+    /// How long the running task has waited for the disk.
+    pub blocked: AtomicU64,
+    posted: Mutex<Vec<(u64, Task)>>,
+}
+
+impl Runtime {
+    pub fn new(now: Instant) -> Arc<Runtime> {
+        Arc::new(Runtime { now: now.into(), blocked: 0.into(), posted: Mutex::default() })
+    }
+
+    pub fn set_clock(&self, now: Instant) {
+        *self.now.lock().unwrap() = now;
+    }
+
+    pub fn post(&self, task: Task) {
+        self.post_after(0, task);
+    }
+
+    pub fn post_after(&self, delay: u64, task: Task) {
+        self.posted.lock().unwrap().push((delay.max(self.blocked.load(Relaxed)), task));
+    }
+
+    pub fn mailbox<M: 'static>(self: &Arc<Self>, task: fn(M) -> Task) -> Mailbox<M> {
+        let runtime = self.clone();
+        Mailbox::new(move |message| runtime.post(task(message)))
+    }
+
+    /// Ends the running task. Returns how long it was blocked, and what it has posted.
+    pub fn finish(&self) -> (u64, Vec<(u64, Task)>) {
+        (self.blocked.swap(0, Relaxed), std::mem::take(&mut self.posted.lock().unwrap()))
+    }
+}
+
+impl Clock for Runtime {
+    fn now(&self) -> Instant {
+        *self.now.lock().unwrap()
+    }
+
+    fn unix(&self) -> Duration {
+        Duration::ZERO
+    }
+}
