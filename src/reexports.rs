@@ -3,7 +3,6 @@
 
 pub use rusd_cluster::{self as cluster, v2};
 pub use rusd_mvcc as mvcc;
-pub use rusd_obs as obs;
 pub use rusd_pb as pb;
 pub use rusd_state::{apply, auth, lease};
 
@@ -35,6 +34,10 @@ pub mod cli {
 pub mod history {
     pub use rusd_history::time_spec as when;
     pub use rusd_history::*;
+}
+
+pub mod obs {
+    pub use rusd_obs::{audit, busy, log, metrics, progress, systemd};
 }
 
 pub mod raft {

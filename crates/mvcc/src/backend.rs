@@ -137,7 +137,10 @@ pub struct Part {
 /// Rows that one writer changes in batches. Whoever reads sees all that were submitted.
 pub trait Backend: RowReader {
     /// Hands a batch over. It is visible to reads when this returns; it reaches the disk in order,
-    /// later. May wait while too much is on its way there.
+    /// later.
+    ///
+    /// Blocks, without a time limit, while the memtables are full. This backpressure bounds their
+    /// memory; `rusd_engine_write_stalled` shows it.
     fn submit(&self, batch: Batch);
     /// All rows, submitted batches included, as they are at this moment, whatever comes after it.
     fn moment(&self) -> Result<Box<dyn RowReader>, BackendError>;

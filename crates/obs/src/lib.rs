@@ -8,3 +8,4 @@ pub mod log;
 pub mod metrics;
 pub mod progress;
 pub mod systemd;
+pub mod write_stall;

@@ -55,3 +55,4 @@ mod tcpproxy;
 mod traces;
 mod txn_precheck;
 mod watch;
+mod write_stall;

@@ -112,8 +112,9 @@ impl Make for HistogramVec {
     }
 }
 
+/// A row marked `@crate` is not part of the public API.
 macro_rules! table {
-    ($($field:ident: $kind:ty = $name:literal, $help:literal
+    ($($(@$scope:tt)? $field:ident: $kind:ty = $name:literal, $help:literal
         $(, labels[$($label:literal),*])?
         $(, buckets($start:expr, $factor:expr, $count:expr))?;)*) => {
         /// Handles of every metric; clones share their values.
@@ -122,7 +123,7 @@ macro_rules! table {
             registry: Registry,
             $(
                 #[doc = concat!("`", $name, "`: ", $help)]
-                pub $field: $kind,
+                pub$(($scope))? $field: $kind,
             )*
         }
 
@@ -292,6 +293,8 @@ table! {
     process_start: Gauge = "process_start_time_seconds", "Start of the process as Unix time.";
     // rusd's own.
     actor_restarts: IntCounterVec = "rusd_actor_restarts_total", "Actors made anew after a panic.", labels["actor"];
+    @crate engine_write_stalled: IntGauge = "rusd_engine_write_stalled", "Above 0 while applying waits for room in the engine's memtables.";
+    @crate engine_write_stall_seconds: Counter = "rusd_engine_write_stall_seconds_total", "Time that applying has waited for room in the engine's memtables.";
     checkpoints: Histogram = "rusd_checkpoint_duration_seconds", "Duration of writing a checkpoint, pauses included.", buckets(0.001, 4.0, 10);
     checkpoint_bytes: IntCounter = "rusd_checkpoint_bytes_total", "Bytes written to the database file.";
     checkpoint_index: IntGauge = "rusd_checkpoint_index", "Raft index that the database file has reached.";

@@ -529,19 +529,7 @@ impl Backend for Engine {
         let shared = &*self.shared;
         let costs = batch.ops.iter().map(|(_, key, value)| Memtable::cost(key, value));
         let bytes: usize = costs.sum();
-        let mut desk = shared.desk.lock();
-        loop {
-            let active_bytes = shared.now.read().active.bytes();
-            let most = shared.memtables_max.load(Ordering::Relaxed);
-            let is_full = desk.sealed_bytes + active_bytes + bytes > most;
-            // A batch larger than all of the memory goes alone.
-            if !is_full || desk.sealed_bytes + active_bytes == 0 || desk.is_over() {
-                break;
-            }
-            desk.wanted = desk.wanted.max(shared.now.read().number);
-            shared.work.notify_one();
-            shared.done.wait(&mut desk);
-        }
+        let mut desk = shared.wait_for_capacity(bytes);
         if desk.is_over() {
             // The log has what this batch held.
             let index = batch.consistent_index;

@@ -6,7 +6,7 @@
 //! state with the position. Revisions that a compaction has taken out leave the last level only.
 
 use super::last_level::behind;
-use super::{Inner, LAST_LEVEL_ROW, Memtable, Moment, PRIVATE, Position, row_key};
+use super::{Inner, LAST_LEVEL_ROW, Memtable, Moment, PRIVATE, Position, Progress, row_key};
 use crate::space;
 use bytes::Bytes;
 use fjall::{AbstractTree as _, Keyspace, PersistMode};
@@ -16,7 +16,9 @@ use rusd_base::failpoint;
 use rusd_mvcc::FINISHED_COMPACTION;
 use rusd_mvcc::backend::{BackendError, Bucket};
 use rusd_obs::metrics::metrics;
+use rusd_obs::write_stall::{self, WriteStall};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How often an idle writer looks whether merges have made tables useless that it still sees.
@@ -69,6 +71,24 @@ impl Sealed {
 }
 
 impl Inner {
+    /// Stalls the caller until the memtables have capacity for `bytes`, or the engine stops.
+    pub(super) fn wait_for_capacity(&self, bytes: usize) -> MutexGuard<'_, Progress> {
+        let (mut desk, mut stall) = (self.desk.lock(), None);
+        loop {
+            let used = desk.sealed_bytes + self.now.read().active.bytes();
+            let is_full = used + bytes > self.memtables_max.load(Ordering::Relaxed);
+            // A batch larger than all of the memory goes alone.
+            if !is_full || used == 0 || desk.is_over() {
+                return desk;
+            }
+            let stall = stall.get_or_insert_with(|| WriteStall::begin(SystemClock.now()));
+            desk.wanted = desk.wanted.max(self.now.read().number);
+            self.work.notify_one();
+            self.done.wait_for(&mut desk, write_stall::REPORT_INTERVAL);
+            stall.report(SystemClock.now(), desk.lacks_space);
+        }
+    }
+
     pub(super) fn write_loop(&self) {
         while let Some(sealed) = self.seal() {
             let Some(took) = self.write_when_there_is_space(&sealed) else { return };
