@@ -1,6 +1,8 @@
 //! Rules about the source that the compiler cannot check: the order of modules within a crate,
 //! where libraries and clocks may be used, and what must appear nowhere.
 
+mod architecture;
+
 use rusd_config::flags::{Effect, FLAGS};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
