@@ -18,7 +18,7 @@ use super::engine::{Engine, LastLevel, LeaseChanges, View};
 use super::file_identity::{Fingerprint, FingerprintError, is_unlinked};
 use super::image::ImageError;
 use super::import::{self, ImportError};
-use super::space;
+use super::{files, space};
 use bytes::Bytes;
 use incremental::{Growing, Grown, NotGrown};
 use open_events::Visits;
@@ -42,12 +42,7 @@ const SUPERSEDED_MAX: usize = 4;
 pub enum CheckpointError {
     /// The system refused.
     #[error("checkpoint: {path}: {source}")]
-    Io {
-        /// The file or directory.
-        path: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
+    Io { path: PathBuf, source: io::Error },
     /// The rows cannot be read or do not fit into the format.
     #[error("checkpoint: {0}")]
     Image(#[from] ImageError),
@@ -274,14 +269,14 @@ impl Checkpoint {
         engine.writing_origin([before, after].concat().into())?;
         failpoint::io(failpoint::CHECKPOINT_RENAME).map_err(io)?;
         let old = self.current.as_ref().map(|current| current.file.clone());
-        let old = old.or_else(|| superseded::open(&path).map(Arc::new));
+        let old = old.or_else(|| files::read_write().open(&path).ok().map(Arc::new));
         std::fs::rename(self.dir.join(TEMPORARY), &path).map_err(io)?;
         self.superseded.extend(old.filter(|_| self.superseded.len() < SUPERSEDED_MAX));
         let Plan { root, pages, .. } = *plan;
         let txid = self.next_txid();
         let meta = Meta { page_bytes: PAGE_BYTES as u32, root, freelist: None, pages, txid };
         let before = self.current.replace(Current::new(file, meta, index));
-        let dir = File::open(&self.dir).and_then(|dir| dir.sync_all());
+        let dir = files::sync(&self.dir);
         if let (Err(_), Some(current)) = (&dir, &mut self.current) {
             (current.in_doubt, current.index) = (true, 0);
         } else if let Some(Current { file, pins, visits, .. }) = before {

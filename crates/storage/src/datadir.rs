@@ -2,19 +2,15 @@
 
 use super::checkpoint::superseded;
 use super::file_identity::is_same_file;
+use super::files::{self, DIR_MODE, if_found, unless_missing};
 use super::ownership;
-use super::quarantine::unless_missing;
 use rusd_base::pinned_path;
 use rustix::fs::FlockOperation;
-use std::fs::{DirBuilder, File, OpenOptions};
-use std::io::ErrorKind;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::fs::{DirBuilder, File};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Mode of the directories (etcd v3.5.17 `client/pkg/fileutil` PrivateDirMode).
-const DIR_MODE: u32 = 0o700;
-const FILE_MODE: u32 = 0o600;
 /// Permission bits of a mode.
 const PERMISSION_BITS: u32 = 0o777;
 /// What the names of engines' directories begin with.
@@ -31,12 +27,7 @@ const TOOL_RENAME_PAUSE: Duration = Duration::from_millis(500);
 pub enum DataDirError {
     /// The system refused.
     #[error("data directory: {path}: {source}")]
-    Io {
-        /// The file or directory.
-        path: PathBuf,
-        /// What the system said.
-        source: std::io::Error,
-    },
+    Io { path: PathBuf, source: std::io::Error },
 }
 
 fn io(path: &Path) -> impl FnOnce(std::io::Error) -> DataDirError + '_ {
@@ -138,9 +129,9 @@ impl DataDir {
         // IMPORTANT: locked before it gets the name.
         let Some(file) = lock_database(received)? else { return Ok(false) };
         let (db, snap) = (self.snap_db(), self.snap());
-        let old = superseded::open(&db);
+        let old = files::read_write().open(&db).ok();
         std::fs::rename(received, &db).map_err(io(&db))?;
-        File::open(&snap).and_then(|dir| dir.sync_all()).map_err(io(&snap))?;
+        files::sync(&snap).map_err(io(&snap))?;
         if let Some(Err(error)) = old.as_ref().map(superseded::invalidate) {
             tracing::warn!(%error, "failed to invalidate the replaced database file");
         }
@@ -216,8 +207,7 @@ impl DataDir {
 }
 
 fn open_lock_file(path: &Path, create: bool) -> std::io::Result<File> {
-    let options = &mut OpenOptions::new();
-    let file = options.read(true).write(true).create(create).mode(FILE_MODE).open(path)?;
+    let file = files::read_write().create(create).open(path)?;
     if create {
         ownership::inherit(&file, path);
     }
@@ -249,11 +239,8 @@ fn engines(member: &Path) -> Vec<String> {
 /// Opens etcd's database file, if there is one, and waits until no other process has it, as etcd
 /// waits for us.
 fn lock_database(path: &Path) -> Result<Option<File>, DataDirError> {
-    let file = match OpenOptions::new().read(true).write(true).open(path) {
-        Ok(file) => file,
-        Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(e) => return Err(io(path)(e)),
-    };
+    let opened = if_found(files::read_write().open(path));
+    let Some(file) = opened.map_err(io(path))? else { return Ok(None) };
     if rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
         flock(&file, path)?;
         std::thread::sleep(TOOL_RENAME_PAUSE);
@@ -286,21 +273,15 @@ pub(super) fn flock(file: &File, path: &Path) -> Result<(), DataDirError> {
 
 /// Makes a directory, or warns of one that others can read, and sees that it can be written.
 fn touch_dir_all(dir: &Path) -> Result<(), DataDirError> {
-    match std::fs::metadata(dir) {
-        Ok(found) => {
-            let mode = found.permissions().mode() & PERMISSION_BITS;
-            if mode != DIR_MODE {
-                tracing::warn!(
-                    "check file permission: directory {dir:?} exist, but the permission is \
-                     \"{mode:o}\". The recommended permission is \"{DIR_MODE:o}\" to prevent \
-                     possible unprivileged access to the data"
-                );
-            }
-        }
-        Err(e) if e.kind() == ErrorKind::NotFound => {
-            DirBuilder::new().mode(DIR_MODE).recursive(true).create(dir).map_err(io(dir))?;
-        }
-        Err(e) => return Err(io(dir)(e)),
+    let found = if_found(std::fs::metadata(dir)).map_err(io(dir))?;
+    match found.map(|found| found.permissions().mode() & PERMISSION_BITS) {
+        Some(DIR_MODE) => {}
+        Some(mode) => tracing::warn!(
+            "check file permission: directory {dir:?} exist, but the permission is \"{mode:o}\". \
+             The recommended permission is \"{DIR_MODE:o}\" to prevent possible unprivileged \
+             access to the data"
+        ),
+        None => DirBuilder::new().mode(DIR_MODE).recursive(true).create(dir).map_err(io(dir))?,
     }
     let probe = dir.join(TOUCH);
     std::fs::write(&probe, b"").map_err(io(&probe))?;

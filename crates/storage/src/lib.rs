@@ -22,6 +22,7 @@ pub mod datadir;
 pub mod deprecated;
 pub mod engine;
 mod file_identity;
+mod files;
 #[cfg(test)]
 mod fuzz;
 pub mod image;

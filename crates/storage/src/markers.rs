@@ -2,7 +2,7 @@
 
 use super::datadir::newest_engine;
 use super::file_identity::{FileTimes, Fingerprint};
-use super::quarantine::unless_missing;
+use super::files::{self, unless_missing};
 use rusd_base::ids::MemberId;
 use rusd_raft::node::Acknowledged;
 use std::fs::{self, File};
@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 const DATABASE_LINE: &str = "\ndatabase: ";
 
 fn sync_parent(path: &Path) -> io::Result<()> {
-    File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
+    files::sync(path.parent().unwrap_or(Path::new(".")))
 }
 
 fn write_durably(path: &Path, text: &str) -> io::Result<()> {
     fs::write(path, text)?;
-    File::open(path)?.sync_all()?;
+    files::sync(path)?;
     sync_parent(path)
 }
 

@@ -6,8 +6,9 @@
 
 use super::checkpoint::superseded;
 use super::datadir::DataDir;
+use super::files::{self, unless_missing};
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::{Path, PathBuf};
 
 pub use super::markers::Outvoted;
@@ -70,7 +71,7 @@ pub fn keep(dir: &DataDir, reason: &str) -> io::Result<PathBuf> {
 /// A file that a tool waits for is made invalid when it is replaced, so it is copied if it fits.
 fn keep_database(from: &Path, to: &Path) -> io::Result<()> {
     if fs::File::open(from).is_ok_and(|file| superseded::has_waiting_writer(&file)) {
-        if fs::copy(from, to).and_then(|_| fs::File::open(to)?.sync_all()).is_ok() {
+        if fs::copy(from, to).and_then(|_| files::sync(to)).is_ok() {
             return Ok(());
         }
         unless_missing(fs::remove_file(to))?;
@@ -89,8 +90,4 @@ fn link(from: &Path, to: &Path, depth: usize) -> io::Result<()> {
         link(&from.join(&name), &to.join(&name), depth - 1)?;
     }
     Ok(())
-}
-
-pub(super) fn unless_missing(done: io::Result<()>) -> io::Result<()> {
-    done.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }

@@ -1,7 +1,7 @@
 //! etcd's `.snap` files: where raft's log was cut, and the v2 store at that point
 //! (etcd v3.5.17 `server/etcdserver/api/snap/snapshotter.go`).
 
-use super::{import, ownership, space};
+use super::{files, import, ownership, space};
 use bytes::Bytes;
 use prost::Message as _;
 use rusd_base::clock::{Clock, SystemClock};
@@ -10,9 +10,7 @@ use rusd_base::streamed_file::Streamed;
 use rusd_obs::metrics::metrics;
 use rusd_pb::raftpb::{self, ConfState, SnapshotMetadata};
 use rusd_pb::snappb;
-use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -23,7 +21,6 @@ const SUFFIX: &str = ".snap";
 const DATABASE_SUFFIX: &str = ".snap.db";
 /// What the name of such a database begins with while it comes in; etcd removes such files, too.
 const TEMPORARY: &str = "db.tmp.rusd.received";
-const FILE_MODE: u32 = 0o600;
 
 /// A snapshot that a file holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,12 +40,7 @@ pub struct Snap {
 pub enum SnapError {
     /// The system refused.
     #[error("snapshot: {path}: {source}")]
-    Io {
-        /// The file or directory.
-        path: PathBuf,
-        /// What the system said.
-        source: std::io::Error,
-    },
+    Io { path: PathBuf, source: std::io::Error },
     /// The file is damaged.
     #[error("snapshot: {path}: {reason}")]
     Corrupt { path: PathBuf, reason: String },
@@ -101,15 +93,13 @@ pub fn save(dir: &Path, snap: &Snap) -> Result<(), SnapError> {
     metrics().snap_marshal.observe(begun.elapsed().as_secs_f64());
     let write = || -> io::Result<()> {
         failpoint::io(failpoint::SNAP_WRITE)?;
-        let options = &mut OpenOptions::new();
-        let options = options.write(true).create(true).truncate(true).mode(FILE_MODE);
-        let mut file = options.open(&path)?;
+        let mut file = files::read_write().create(true).truncate(true).open(&path)?;
         ownership::inherit(&file, &path);
         file.write_all(&bytes)?;
         let begun = SystemClock.now();
         file.sync_all()?;
         metrics().snap_fsync.observe(begun.elapsed().as_secs_f64());
-        File::open(dir)?.sync_all()
+        files::sync(dir)
     };
     if let Err(source) = write() {
         // If that fails too it is not recorded in the log, and so passed over.
@@ -137,9 +127,7 @@ impl Received {
         static NUMBER: AtomicU64 = AtomicU64::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let temporary = dir.join(format!("{TEMPORARY}.{index:x}.{number}"));
-        let options = &mut OpenOptions::new();
-        let options = options.read(true).write(true).create(true).truncate(true).mode(FILE_MODE);
-        let file = options.open(&temporary);
+        let file = files::read_write().create(true).truncate(true).open(&temporary);
         let file = file.map_err(|source| SnapError::Io { path: temporary.clone(), source })?;
         let path = dir.join(format!("{index:016x}{DATABASE_SUFFIX}"));
         ownership::inherit(&file, &temporary);
@@ -208,7 +196,7 @@ impl Received {
         let io = |source| SnapError::Io { path: self.temporary.clone(), source };
         std::fs::rename(&self.temporary, &self.path).map_err(io)?;
         let dir = self.path.parent().unwrap_or(Path::new("."));
-        File::open(dir).and_then(|dir| dir.sync_all()).map_err(io)?;
+        files::sync(dir).map_err(io)?;
         metrics().snap_db_save.observe(self.begun.elapsed().as_secs_f64());
         failpoint::hit(failpoint::SNAP_RECEIVED);
         Ok(())
@@ -247,11 +235,7 @@ pub fn purge(dir: &Path, index: u64, keep: usize) -> Result<(), SnapError> {
 fn names(dir: &Path, suffix: &str) -> Result<Vec<String>, SnapError> {
     let io = |source| SnapError::Io { path: dir.to_owned(), source };
     let mut names = Vec::new();
-    let entries = match std::fs::read_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(names),
-        entries => entries.map_err(io)?,
-    };
-    for entry in entries {
+    for entry in files::if_found(std::fs::read_dir(dir)).map_err(io)?.into_iter().flatten() {
         let name = entry.map_err(io)?.file_name();
         names.extend(name.into_string().ok().filter(|name| name.ends_with(suffix)));
     }

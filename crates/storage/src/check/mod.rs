@@ -23,15 +23,14 @@ use super::recovery::plan::{EnginePlan, plan_engine};
 use super::recovery::{self, Refusal};
 use super::snap::{self, Snap};
 use super::wal::{Inspected, Metadata, WalError, inspect};
-use super::{import, ownership};
+use super::{files, import, ownership};
 use database::Database;
 use rusd_cluster::state::Cluster;
 use rusd_pb::raftpb::ConfState;
 use rusd_raft::log::LogSummary;
 use rustix::fs::FlockOperation;
 use std::collections::BTreeSet;
-use std::fs::{File, OpenOptions};
-use std::io::ErrorKind;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 /// What was found, from good to bad.
@@ -62,12 +61,7 @@ pub enum CheckError {
     Locked(PathBuf),
     /// The system refused.
     #[error("{path}: {source}")]
-    Io {
-        /// The file or directory.
-        path: PathBuf,
-        /// What the system said.
-        source: std::io::Error,
-    },
+    Io { path: PathBuf, source: std::io::Error },
 }
 
 fn io(path: &Path) -> impl FnOnce(std::io::Error) -> CheckError + '_ {
@@ -133,11 +127,8 @@ pub fn check(root: &Path, wal: Option<&Path>, report: &mut dyn Report) -> Result
 
 /// Takes the lock that a member takes, on a file that is there.
 fn lock(path: &Path) -> Result<Option<File>> {
-    let file = match OpenOptions::new().read(true).write(true).open(path) {
-        Ok(file) => file,
-        Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(e) => return Err(io(path)(e)),
-    };
+    let opened = files::if_found(files::read_write().open(path));
+    let Some(file) = opened.map_err(io(path))? else { return Ok(None) };
     match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(Some(file)),
         Err(rustix::io::Errno::AGAIN) => Err(CheckError::Locked(path.to_owned())),

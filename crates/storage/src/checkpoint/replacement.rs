@@ -3,20 +3,18 @@
 use super::{CheckpointError, Pace, Result, TEMPORARY};
 use crate::datadir::flock;
 use crate::engine::View;
-use crate::{image, ownership, space};
+use crate::{files, image, ownership, space};
 use rusd_base::failpoint;
 use rusd_bbolt::{FIRST_PAGE, PAGE_BYTES, Plan};
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Bytes that are written before they are synced: a sync of the log that comes meanwhile waits for
 /// no more than these.
 const CHUNK_BYTES: usize = 128 * 1024;
-/// Mode of the file (etcd v3.5.17 `backend.go` newBackend).
-const FILE_MODE: u32 = 0o600;
 
 /// A complete, synced and locked file. It is removed with this value unless it has been renamed.
 #[derive(Debug)]
@@ -53,14 +51,9 @@ impl Replacement {
             true => Ok(()),
             false => Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on device")),
         };
-        match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(io(error)),
-            _ => {}
-        }
+        files::unless_missing(std::fs::remove_file(&path)).map_err(io)?;
         require_space(expected).map_err(io)?;
-        let options = &mut OpenOptions::new();
-        let options = options.read(true).write(true).create_new(true).mode(FILE_MODE);
-        let file = options.open(&path).map_err(io)?;
+        let file = files::read_write().create_new(true).open(&path).map_err(io)?;
         let name = TemporaryName(path.clone());
         ownership::inherit(&file, &path);
         // IMPORTANT: locked before it gets the name, so that nobody opens it in between.

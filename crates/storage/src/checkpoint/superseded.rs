@@ -8,7 +8,7 @@
 
 use crate::file_identity::is_same_file;
 use rusd_bbolt::{Db, PAGE_BYTES};
-use std::fs::{self, File, Metadata, OpenOptions};
+use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::Path;
@@ -32,11 +32,6 @@ struct Openers {
 /// that is a tool which waits for it.
 pub(crate) fn has_waiting_writer(file: &File) -> bool {
     file.metadata().is_ok_and(|found| openers(&found, 0).writes)
-}
-
-/// Opens the file that a rename to `path` is about to supersede, if there is one.
-pub(crate) fn open(path: &Path) -> Option<File> {
-    OpenOptions::new().read(true).write(true).open(path).ok()
 }
 
 /// Keeps tools from using `file`. Call it once the rename is durable, before the lock is released.

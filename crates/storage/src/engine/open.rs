@@ -8,7 +8,7 @@ use super::{
 };
 use super::{index_files, table_lists};
 use crate::file_identity::{FileTimes, ORIGIN_FILE};
-use crate::quarantine::unless_missing;
+use crate::files::{self, if_found, unless_missing};
 use crate::wal::Metadata;
 use bytes::Bytes;
 use fjall::compaction::Leveled;
@@ -29,12 +29,7 @@ pub enum EngineError {
     Locked(PathBuf),
     /// The system refused.
     #[error("engine: {path}: {source}")]
-    Io {
-        /// The file or directory.
-        path: PathBuf,
-        /// What the system said.
-        source: std::io::Error,
-    },
+    Io { path: PathBuf, source: std::io::Error },
     /// A new, empty engine could not be made.
     #[error("engine: cannot make a new one in {0}: {1}")]
     Create(PathBuf, String),
@@ -92,10 +87,8 @@ pub(super) fn write_marker(dir: &Path, reason: &str) -> Result<(), EngineError> 
         Err(error) if error.kind() == ErrorKind::StorageFull && path.exists() => {}
         written => written.map_err(io(&path))?,
     }
-    for path in [path.as_path(), dir] {
-        std::fs::File::open(path).and_then(|file| file.sync_all()).map_err(io(path))?;
-    }
-    Ok(())
+    files::sync(&path).map_err(io(&path))?;
+    files::sync(dir).map_err(io(dir))
 }
 
 /// Reads every row.
@@ -193,17 +186,14 @@ fn clear(dir: &Path, reason: &str, keeps_index: bool) -> Result<(), EngineError>
         };
         removed.map_err(io(&path))?;
     }
-    std::fs::File::open(dir).and_then(|dir| dir.sync_all()).map_err(io(dir))?;
+    files::sync(dir).map_err(io(dir))?;
     let marker = dir.join(DAMAGED_MARKER);
     std::fs::remove_file(&marker).map_err(io(&marker))
 }
 
 fn is_missing_or_empty(dir: &Path) -> Result<bool, EngineError> {
-    match std::fs::read_dir(dir) {
-        Ok(mut entries) => Ok(entries.next().is_none()),
-        Err(e) if e.kind() == ErrorKind::NotFound => Ok(true),
-        Err(e) => Err(io(dir)(e)),
-    }
+    let entries = if_found(std::fs::read_dir(dir)).map_err(io(dir))?;
+    Ok(entries.is_none_or(|mut entries| entries.next().is_none()))
 }
 
 fn unreadable(error: fjall::Error) -> String {

@@ -2,6 +2,7 @@
 
 use super::reader::Segment;
 use super::{NEXT_SEGMENT, SEGMENT_BYTES, WalError, io};
+use crate::files::{if_found, read_write, unless_missing};
 use crate::{ownership, space};
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
@@ -9,14 +10,11 @@ use nix::libc;
 use rustix::fs::FallocateFlags;
 use rustix::io::retry_on_intr;
 use std::ffi::OsStr;
-use std::fs::{File, OpenOptions};
-use std::os::unix::fs::{FileExt, MetadataExt as _, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::fs::File;
+use std::os::unix::fs::{FileExt, MetadataExt as _};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Mode of the files (etcd v3.5.17 `client/pkg/fileutil` PrivateFileMode).
-const FILE_MODE: u32 = 0o600;
 
 /// How often a lock is tried. A process that ends gives up the directory's lock a moment before
 /// those of the segments.
@@ -88,17 +86,8 @@ pub(super) fn allocated_bytes(file: &File) -> u64 {
 pub(super) fn create_segment(path: &Path, size: u64) -> Result<File, WalError> {
     // Removed first, not truncated: opening and closing could drop someone's lock, and what a
     // crash left in a temporary file must not come back behind the tail.
-    match std::fs::remove_file(path) {
-        Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(io(path)(e)),
-        _ => {}
-    }
-    let file = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create_new(true)
-        .mode(FILE_MODE)
-        .open(path)
-        .map_err(io(path))?;
+    unless_missing(std::fs::remove_file(path)).map_err(io(path))?;
+    let file = read_write().create_new(true).open(path).map_err(io(path))?;
     lock(&file, path)?;
     ownership::inherit(&file, path);
     // ext4 keeps the part that it could allocate.
@@ -128,12 +117,8 @@ pub(super) fn sync_dir(path: &Path) -> Result<File, WalError> {
 
 /// Opens and locks every segment of a directory, in order.
 pub(super) fn open_segments(dir: &Path) -> Result<Vec<Arc<Segment>>, WalError> {
-    let entries = match std::fs::read_dir(dir) {
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
-            return Err(WalError::Missing(dir.to_owned()));
-        }
-        other => other.map_err(io(dir))?,
-    };
+    let entries = if_found(std::fs::read_dir(dir)).map_err(io(dir))?;
+    let entries = entries.ok_or_else(|| WalError::Missing(dir.to_owned()))?;
     let mut names = Vec::new();
     for entry in entries {
         let name = entry.map_err(io(dir))?.file_name();
@@ -156,7 +141,7 @@ pub(super) fn open_segments(dir: &Path) -> Result<Vec<Arc<Segment>>, WalError> {
                 reason: format!("segment {:x} comes before it, one is missing", before.seq),
             });
         }
-        let file = OpenOptions::new().read(true).write(true).open(&path).map_err(io(&path))?;
+        let file = read_write().open(&path).map_err(io(&path))?;
         lock(&file, &path)?;
         segments.push(Arc::new(Segment { file, path, seq }));
     }
@@ -166,9 +151,7 @@ pub(super) fn open_segments(dir: &Path) -> Result<Vec<Arc<Segment>>, WalError> {
 /// Copies a segment that is about to be repaired, as etcd does.
 pub(super) fn keep_broken(segment: &Segment) -> Result<(), WalError> {
     const CHUNK: usize = 1024 * 1024;
-    let mut path = segment.path.as_os_str().to_owned();
-    path.push(".broken");
-    let path = PathBuf::from(path);
+    let path = segment.path.with_extension("wal.broken");
     let size = segment.file.metadata().map_err(|e| segment.io(e))?.len();
     if !path.parent().is_none_or(|dir| space::has_room(dir, size, space::TEMPORARY_FILE_MARGINS)) {
         tracing::warn!(path = %path.display(), "no space for a copy of the torn segment");
@@ -176,13 +159,7 @@ pub(super) fn keep_broken(segment: &Segment) -> Result<(), WalError> {
     }
     // One that another user has left could not be overwritten.
     let _ = std::fs::remove_file(&path);
-    let copy = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(FILE_MODE)
-        .open(&path)
-        .map_err(io(&path))?;
+    let copy = read_write().create(true).truncate(true).open(&path).map_err(io(&path))?;
     let mut buf = vec![0; CHUNK];
     let mut at = 0;
     loop {

@@ -15,6 +15,7 @@ pub mod sync_watermark;
 mod tests;
 mod zeros;
 
+use crate::files::DIR_MODE;
 use crate::space;
 use files::{
     allocated_bytes, create_segment, is_segment, keep_broken, preallocate, remove_prepared,
@@ -46,8 +47,6 @@ pub use release::{MissingSegment, Released, Trimmer};
 const SEGMENT_BYTES: u64 = 64 * 1000 * 1000;
 /// A sync that takes longer is logged (etcd v3.5.17 `server/wal/wal.go` warnSyncDuration).
 const SLOW_SYNC: Duration = Duration::from_secs(1);
-/// Mode of the directories.
-const DIR_MODE: u32 = 0o700;
 /// Buffer capacity that is kept from one save to the next.
 const KEPT_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 /// Name under which a segment is prepared. Nobody else's: other files may lie beside the log.
@@ -65,20 +64,10 @@ pub struct Metadata {
 pub enum WalError {
     /// The system refused.
     #[error("wal: {path}: {source}")]
-    Io {
-        /// The file or directory.
-        path: PathBuf,
-        /// What the system said.
-        source: std::io::Error,
-    },
-    /// Bytes that no crash explains.
+    Io { path: PathBuf, source: std::io::Error },
+    /// Bytes that no crash explains, in the record that begins at `offset`.
     #[error("wal: {file} is damaged at offset {offset}: {reason}")]
-    Corrupt {
-        file: PathBuf,
-        /// Where the record begins that fails.
-        offset: u64,
-        reason: String,
-    },
+    Corrupt { file: PathBuf, offset: u64, reason: String },
     /// Records are gone that were synced.
     #[error("wal: {0}")]
     Short(Box<Broken>),
@@ -91,25 +80,12 @@ pub enum WalError {
     /// There is one already.
     #[error("wal: {0} already exists")]
     Exists(PathBuf),
-    /// The log does not hold all of the entries asked for.
+    /// The log holds the entries `first..=last`, and so not all of `lo..hi`.
     #[error("wal: entries {lo}..{hi} asked for, the log holds {first}..={last}")]
-    OutOfRange {
-        /// First index asked for.
-        lo: u64,
-        /// The index after the last one asked for.
-        hi: u64,
-        /// First index there is.
-        first: u64,
-        /// Last index there is.
-        last: u64,
-    },
-    /// An entry to save does not follow the log.
+    OutOfRange { lo: u64, hi: u64, first: u64, last: u64 },
+    /// An entry to save does not follow the log's last index.
     #[error("wal: entry {index} does not follow {last}")]
-    Gap {
-        index: u64,
-        /// Last index of the log.
-        last: u64,
-    },
+    Gap { index: u64, last: u64 },
     /// An earlier write failed; what the disk holds is unknown, so nothing more is accepted.
     #[error("wal: an earlier write failed: {0}")]
     Poisoned(String),

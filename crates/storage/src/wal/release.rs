@@ -5,7 +5,7 @@ use super::reader::{Segment, Sparse};
 use super::record::{self, SNAPSHOT};
 use super::{Wal, WalError, io};
 use crate::file_identity::is_unlinked;
-use crate::quarantine::unless_missing;
+use crate::files::unless_missing;
 use parking_lot::{Mutex, RwLock};
 use rusd_base::failpoint;
 use rusd_pb::raftpb::ConfState;

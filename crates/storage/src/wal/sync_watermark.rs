@@ -11,17 +11,16 @@
 use super::reader::Segment;
 use super::{Metadata, SEGMENT_BYTES, WalError, io};
 use crate::file_identity::FileTimes;
-use crate::ownership;
+use crate::{files, ownership};
 use rusd_base::clock::{Clock as _, SystemClock};
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::ErrorKind;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// etcd passes over names with this ending in silence.
 const NAME: &str = "rusd-synced.tmp";
-const FILE_MODE: u32 = 0o600;
 /// Member, cluster, segment, offset, index and a checksum of these, which is all that older
 /// versions know. Then the note's inode, the times of its creation and of this write in
 /// nanoseconds, and a checksum of all. Big-endian, and less than a sector.
@@ -153,8 +152,8 @@ impl Promise {
     /// Of a log that is synced up to `reach`. This once the file is synced: it may have been
     /// another log's.
     pub(super) fn begin(dir: &Path, metadata: Metadata, reach: Reach) -> std::io::Result<Promise> {
-        let (options, path) = (&mut OpenOptions::new(), path(dir));
-        let options = options.write(true).create(true).truncate(false).mode(FILE_MODE);
+        let (options, path) = (&mut files::read_write(), path(dir));
+        let options = options.create(true).truncate(false);
         let file = match options.open(&path) {
             // Another user has left it.
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
