@@ -19,8 +19,9 @@ use std::sync::Arc;
 /// Bytes of rows that go to the engine at a time.
 const BATCH_BYTES: usize = 1024 * 1024;
 
-/// Row of the raft index that a file has reached.
+/// Rows of the index and term that a file has reached.
 const CONSISTENT_INDEX: &[u8] = b"consistent_index";
+const TERM: &[u8] = b"term";
 
 /// Why a file cannot be imported.
 #[derive(Debug, thiserror::Error)]
@@ -64,28 +65,19 @@ pub fn import(path: &Path, file: &File, trust: Trust, engine: &Engine) -> Result
         verify(file)?;
     }
     let (mut pending, mut pending_bytes) = (Vec::new(), 0);
-    let mut position = Batch { revision: newest_revision(&db)?, ..Batch::default() };
+    let (revision, (index, term)) = (newest_revision(&db)?, position(file)?);
     for (name, bucket) in BUCKETS.into_iter().filter(|(_, bucket)| *bucket != Bucket::Key) {
         let Some(found) = db.bucket(name.as_bytes())? else { continue };
         for item in db.walk(&found, Direction::Forward) {
             let Item::Row(key, value) = item? else {
                 return Err(ImportError::NotEtcd(format!("bucket {name} holds a bucket")));
             };
-            let number = |what: &str| {
-                let wrong = || ImportError::NotEtcd(format!("{what} has {} bytes", value.len()));
-                value[..].try_into().map(u64::from_be_bytes).map_err(|_| wrong())
-            };
-            match (bucket, &key[..]) {
-                // The engine writes these itself, with each batch.
-                (Bucket::Meta, key) if key == CONSISTENT_INDEX => {
-                    position.consistent_index = number("consistent_index")?;
-                }
-                (Bucket::Meta, b"term") => position.term = number("term")?,
-                _ => {
-                    pending_bytes += key.len() + value.len();
-                    pending.push((bucket, key, Some(value)));
-                }
+            // The engine writes these itself, with each batch.
+            if bucket == Bucket::Meta && [CONSISTENT_INDEX, TERM].contains(&&key[..]) {
+                continue;
             }
+            pending_bytes += key.len() + value.len();
+            pending.push((bucket, key, Some(value)));
             if pending_bytes >= BATCH_BYTES {
                 pending_bytes = 0;
                 // Only the last batch has a position.
@@ -95,16 +87,13 @@ pub fn import(path: &Path, file: &File, trust: Trust, engine: &Engine) -> Result
     }
     let last_level = LastLevel::of(path, Arc::new(file.try_clone()?), &Pins::default())?;
     engine.rest_on(last_level)?;
-    engine.submit_origin(Batch { ops: pending, ..position.clone() }, origin)?;
+    let last = Batch { ops: pending, consistent_index: index, term, revision, ..Batch::default() };
+    engine.submit_origin(last, origin)?;
     let took = SystemClock.now().duration_since(begun);
-    let index = position.consistent_index;
-    match trust {
-        Trust::Unknown | Trust::Verified => {
-            tracing::info!(bytes, "consistent-index" = index, ?took, "imported etcd's database");
-        }
-        Trust::Known => {
-            tracing::info!("consistent-index" = index, ?took, "the engine goes on from its file");
-        }
+    if trust == Trust::Known {
+        tracing::info!("consistent-index" = index, ?took, "the engine goes on from its file");
+    } else {
+        tracing::info!(bytes, "consistent-index" = index, ?took, "imported etcd's database");
     }
     Ok(())
 }
@@ -114,10 +103,12 @@ pub fn verify(file: &File) -> Result<(), ImportError> {
     let db = Db::open(file)?;
     tracing::info!(bytes = db.meta().bytes(), "importing etcd's database: checking it");
     db.check()?;
-    if db.bucket(b"meta")?.is_none() {
-        return Err(ImportError::NotEtcd("there is no bucket meta".to_owned()));
-    }
-    Ok(())
+    require_bucket(&db, "meta")
+}
+
+pub(crate) fn require_bucket(db: &Db<&File>, name: &str) -> Result<(), ImportError> {
+    let missing = || ImportError::NotEtcd(format!("there is no bucket {name}"));
+    db.bucket(name.as_bytes())?.map(drop).ok_or_else(missing)
 }
 
 /// Whether no entry was ever applied to the file. etcd creates such a file before it joins a
@@ -135,11 +126,8 @@ pub fn is_blank(file: &File) -> bool {
 pub fn check(file: &File) -> Result<u64, ImportError> {
     let db = Db::open(file)?;
     db.check()?;
-    for name in ["key", "meta"] {
-        if db.bucket(name.as_bytes())?.is_none() {
-            return Err(ImportError::NotEtcd(format!("there is no bucket {name}")));
-        }
-    }
+    require_bucket(&db, "key")?;
+    require_bucket(&db, "meta")?;
     consistent_index(file)
 }
 
@@ -163,14 +151,17 @@ pub fn position(file: &File) -> Result<(u64, u64), ImportError> {
     let (mut index, mut term) = (0, 0);
     for (key, value) in rows(file, b"meta")? {
         let number = match &key[..] {
-            key if key == CONSISTENT_INDEX => &mut index,
-            b"term" => &mut term,
+            CONSISTENT_INDEX => &mut index,
+            TERM => &mut term,
             _ => continue,
         };
-        let wrong = || ImportError::NotEtcd(format!("{key:?} has {} bytes", value.len()));
-        *number = u64::from_be_bytes(value[..].try_into().map_err(|_| wrong())?);
+        *number = u64::from_be_bytes(value[..].try_into().map_err(|_| wrong_size(&key, &value))?);
     }
     Ok((index, term))
+}
+
+pub(crate) fn wrong_size(key: &[u8], value: &[u8]) -> ImportError {
+    ImportError::NotEtcd(format!("{} has {} bytes", key.escape_ascii(), value.len()))
 }
 
 /// The version of etcd that has written a file, such as `3.6.0`; none before 3.6 (etcd v3.6.17

@@ -1,24 +1,26 @@
 //! etcd's database file, by itself and against the log.
 
-use super::super::wal::Inspected;
 use super::{Check, Report, Result, Verdict, io};
+use crate::import::{self, ImportError};
 use rusd_bbolt::{self as bbolt, Db, Direction, Item, Source};
+use rusd_raft::log::LogSummary;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// A file that is sound.
 pub(super) struct Database<'a> {
-    pub path: PathBuf,
-    pub file: &'a File,
+    pub path: &'a Path,
     pub db: Db<&'a File>,
-    /// The entry it has reached.
-    pub index: u64,
+    pub totals: bbolt::Totals,
+    /// Index and term of the entry it has reached.
+    pub position: (u64, u64),
     /// Its newest revision.
     pub revision: i64,
     /// Rows of revisions up to here may be gone.
     pub compacted: i64,
+    /// Reports values that a repair has lost, since etcd would serve them as they are. Or empty.
+    pub remark: String,
 }
 
 /// Tells how much of a file has been read.
@@ -43,67 +45,38 @@ impl Source for Watched<'_, '_> {
 
 pub(super) fn check<'a>(
     check: &mut Check<'_>,
-    path: &Path,
+    path: &'a Path,
     file: &'a File,
-    log: &Inspected,
+    log: &LogSummary,
 ) -> Result<Option<Database<'a>>> {
-    let found = match read(check, file) {
+    let found = match read(check, path, file) {
         Ok(found) => found,
-        Err(Unusable::File(bbolt::Error::Io { source, .. })) => return Err(io(path)(source)),
-        Err(Unusable::File(error)) => {
-            check.find(Verdict::Damaged, path, error.to_string());
-            return Ok(None);
-        }
-        Err(Unusable::Rows(reason)) => {
-            check.find(Verdict::Damaged, path, reason);
+        Err(ImportError::File(bbolt::Error::Io { source, .. })) => return Err(io(path)(source)),
+        Err(error) => {
+            check.find(Verdict::Damaged, path, reason(error));
             return Ok(None);
         }
     };
-    let remark = found.lost_values_remark();
-    let Contents { db, totals, meta, revision, .. } = found;
-    let number = |name: &str| meta.get(name).copied().unwrap_or(0);
-    let (index, term) = (number("consistent_index"), number("term"));
-    let commit = log.hard_state.commit;
-    if index <= commit && term > 0 && log.term(index).is_some_and(|found| found != term) {
+    let Database { db, totals, position: (index, term), revision, remark, .. } = &found;
+    let is_committed = *index <= log.hard_state.commit;
+    if is_committed && *term > 0 && log.term(*index).is_some_and(|logged| logged != *term) {
         let text = format!("has applied entry {index} in term {term}, the log's is another");
         check.find(Verdict::Damaged, path, text);
         return Ok(None);
     }
-    let ahead = if index > commit { ", ahead of the log's commit index" } else { "" };
+    let ahead = if is_committed { "" } else { ", ahead of the log's commit index" };
+    let (bbolt::Totals { rows, buckets, free_pages, .. }, pages) = (totals, db.meta().pages);
     let text = format!(
-        "{} rows in {} buckets, {} of {} pages free, up to entry {index}{ahead} and revision \
-         {revision}{remark}",
-        totals.rows,
-        totals.buckets,
-        totals.free_pages,
-        db.meta().pages
+        "{rows} rows in {buckets} buckets, {free_pages} of {pages} pages free, up to entry \
+         {index}{ahead} and revision {revision}{remark}"
     );
     check.find(Verdict::Sound, path, text);
-    let compacted = compacted(&meta);
-    Ok(Some(Database { path: path.to_owned(), file, db, index, revision, compacted }))
+    Ok(Some(found))
 }
 
-/// Up to which revision rows may be gone.
-fn compacted(meta: &BTreeMap<String, u64>) -> i64 {
-    let number = |name: &str| meta.get(name).copied().unwrap_or(0);
-    number("scheduledCompactRev").max(number("finishedCompactRev")) as i64
-}
-
-/// Why a file is not to be used.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Unusable {
-    /// It is not what bbolt writes.
-    #[error(transparent)]
-    File(bbolt::Error),
-    /// Nor what etcd does.
-    #[error("{0}")]
-    Rows(String),
-}
-
-impl From<bbolt::Error> for Unusable {
-    fn from(error: bbolt::Error) -> Unusable {
-        Unusable::File(error)
-    }
+/// The error's text for a report, in which nothing is imported.
+pub(super) fn reason(error: ImportError) -> String {
+    if let ImportError::NotEtcd(reason) = error { reason } else { error.to_string() }
 }
 
 /// The first part of a revision's key.
@@ -113,66 +86,37 @@ pub(super) fn main(key: &[u8]) -> std::result::Result<i64, String> {
     Ok(i64::from_be_bytes(*main))
 }
 
-/// What a pass over a whole database file has found.
-pub(super) struct Contents<'a> {
-    pub db: Db<&'a File>,
-    pub totals: bbolt::Totals,
-    /// The numbers in the bucket `meta`.
-    pub meta: BTreeMap<String, u64>,
-    /// The newest revision.
-    pub revision: i64,
-    /// How many revisions a repair has marked as unverified.
-    lost_values: u64,
-}
-
-impl Contents<'_> {
-    /// An addition to the report, since etcd would serve these values as they are. Empty for none.
-    pub fn lost_values_remark(&self) -> String {
-        match self.lost_values {
-            0 => String::new(),
-            count => format!("; the values of {count} revisions were lost: see rusd salvage"),
-        }
-    }
-}
-
 /// Reads and verifies the whole file.
 pub(super) fn read<'a>(
     check: &mut Check<'_>,
+    path: &'a Path,
     file: &'a File,
-) -> std::result::Result<Contents<'a>, Unusable> {
+) -> std::result::Result<Database<'a>, ImportError> {
     let db = Db::open(file)?;
-    let total = u64::from(db.meta().page_bytes) * db.meta().pages;
-    let report = RefCell::new(&mut *check.report);
+    let (total, report) = (db.meta().bytes(), RefCell::new(&mut *check.report));
     let mut lost_values = 0;
     let watched = Db::open(Watched { file, read: Cell::new(0), total, report })?;
     let totals = watched.check_visiting(&mut |bucket, _, row| {
         lost_values += u64::from(bucket == b"key" && rusd_mvcc::unverified::is_marked(row));
     })?;
-    let missing = || Unusable::Rows("there is no bucket meta".to_owned());
-    let numbers = db.bucket(b"meta")?.ok_or_else(missing)?;
-    let mut meta = BTreeMap::new();
-    for item in db.walk(&numbers, Direction::Forward) {
-        let Item::Row(key, value) = item? else { continue };
-        let name = String::from_utf8_lossy(&key).into_owned();
-        let number = match name.as_str() {
-            "consistent_index" | "term" => value.get(..8).filter(|_| value.len() == 8),
-            // A revision: its first part is what counts.
-            "scheduledCompactRev" | "finishedCompactRev" => value.get(..8),
-            _ => continue,
-        };
-        let Some(number) = number.and_then(|bytes| bytes.try_into().ok()) else {
-            return Err(Unusable::Rows(format!("{name} has {} bytes", value.len())));
-        };
-        meta.insert(name, u64::from_be_bytes(number));
-    }
+    let remark = match lost_values {
+        0 => String::new(),
+        count => format!("; the values of {count} revisions were lost: see rusd salvage"),
+    };
+    import::require_bucket(&db, "meta")?;
+    let (position, meta) = (import::position(file)?, import::rows(file, b"meta")?);
+    let compacted = rusd_mvcc::compacted_revision(|name| {
+        match meta.iter().find(|(key, _)| key == name).map(|(_, mark)| mark) {
+            Some(mark) if mark.len() < size_of::<i64>() => Err(import::wrong_size(name, mark)),
+            mark => Ok(mark.cloned()),
+        }
+    })?;
     // A backup without the store has no bucket of keys.
-    let keys = db.bucket(b"key")?;
-    let newest = keys.and_then(|keys| db.walk(&keys, Direction::Backward).next());
-    let revision = match newest {
-        Some(Ok(Item::Row(key, _))) => main(&key).map_err(Unusable::Rows)?,
-        Some(Ok(Item::Bucket(..))) => return Err(Unusable::Rows("a bucket among keys".to_owned())),
-        Some(Err(error)) => return Err(error.into()),
+    let newest = db.bucket(b"key")?.and_then(|keys| db.walk(&keys, Direction::Backward).next());
+    let revision = match newest.transpose()? {
+        Some(Item::Row(key, _)) => main(&key).map_err(ImportError::NotEtcd)?,
+        Some(Item::Bucket(..)) => return Err(ImportError::NotEtcd("a bucket among keys".into())),
         None => 0,
     };
-    Ok(Contents { db, totals, meta, revision, lost_values })
+    Ok(Database { path, db, totals, position, revision, compacted, remark })
 }

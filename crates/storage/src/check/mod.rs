@@ -24,6 +24,7 @@ use super::recovery::{self, Refusal};
 use super::snap::{self, Snap};
 use super::wal::{Inspected, Metadata, WalError, inspect};
 use super::{files, import, ownership};
+use Verdict::{Damaged, Repairable, Sound};
 use database::Database;
 use rusd_cluster::state::Cluster;
 use rusd_pb::raftpb::ConfState;
@@ -99,7 +100,7 @@ impl Check<'_> {
 /// Checks a directory whose log is in `wal` (`member/wal` if it is not elsewhere).
 pub fn check(root: &Path, wal: Option<&Path>, report: &mut dyn Report) -> Result<Verdict> {
     require_data_dir(root, wal)?;
-    let mut check = Check { report, verdict: Verdict::Sound };
+    let mut check = Check { report, verdict: Sound };
     let member = root.join("member");
     // One that another user has left does not stop a start; the other locks are taken below.
     let lock_file = member.join(LOCK_FILE);
@@ -112,15 +113,15 @@ pub fn check(root: &Path, wal: Option<&Path>, report: &mut dyn Report) -> Result
     let database_file = database_file.filter(|file| !import::is_blank(file));
     let summary = log.summary().map_err(|error| other(&wal, error))?;
     check_start(&mut check, &member, &log, (&snap_dir, &engine_dir), database_file.as_ref());
-    check_snapshots(&mut check, &snap_dir, &log)?;
+    check_snapshots(&mut check, &snap_dir, &summary)?;
     let database = match &database_file {
-        Some(file) => database::check(&mut check, &database_path, file, &log)?,
+        Some(file) => database::check(&mut check, &database_path, file, &summary)?,
         None => None,
     };
     check_engine(&mut check, &engine_dir, (log.metadata, &summary), database.as_ref())?;
     let outvoted = Outvoted::of(member);
     if let Some(reason) = outvoted.read() {
-        check.find(Verdict::Damaged, &outvoted.path(), format!("the store is wrong: {reason}"));
+        check.find(Damaged, &outvoted.path(), format!("the store is wrong: {reason}"));
     }
     Ok(check.verdict)
 }
@@ -138,33 +139,31 @@ fn lock(path: &Path) -> Result<Option<File>> {
 
 fn check_log(check: &mut Check<'_>, dir: &Path) -> Result<Option<Inspected>> {
     let progress = &mut |done, total| check.report.progress("log", done, total);
-    let log = match inspect(dir, progress) {
-        Ok(log) => log,
+    let (path, text) = match inspect(dir, progress) {
+        Ok(log) => return Ok(Some(report_log(check, dir, log))),
         Err(WalError::Locked(path)) => return Err(CheckError::Locked(path)),
         Err(WalError::Io { path, source }) => return Err(CheckError::Io { path, source }),
         Err(WalError::Corrupt { file, offset, reason }) => {
-            check.find(Verdict::Damaged, &file, format!("damaged at offset {offset}: {reason}"));
-            return Ok(None);
+            (file, format!("damaged at offset {offset}: {reason}"))
         }
         Err(error @ WalError::Missing(_)) => {
-            let text = format!("{error}; if the member runs with --wal-dir, give that flag too");
-            check.find(Verdict::Damaged, dir, text);
-            return Ok(None);
+            (dir.into(), format!("{error}; if the member runs with --wal-dir, give that flag too"))
         }
-        Err(error) => {
-            check.find(Verdict::Damaged, dir, error.to_string());
-            return Ok(None);
-        }
+        Err(error) => (dir.into(), error.to_string()),
     };
+    check.find(Damaged, &path, text);
+    Ok(None)
+}
+
+fn report_log(check: &mut Check<'_>, dir: &Path, log: Inspected) -> Inspected {
     let ((first, last), commit) = (log.bounds, log.hard_state.commit);
     let (file, offset) = &log.end;
     if log.torn {
         let text = format!("ends at offset {offset} in a write that never finished");
-        check.find(Verdict::Repairable, file, text);
+        check.find(Repairable, file, text);
     }
     if log.dirty {
-        let text = format!("has bytes behind its end at offset {offset}");
-        check.find(Verdict::Repairable, file, text);
+        check.find(Repairable, file, format!("has bytes behind its end at offset {offset}"));
     }
     let (segments, metadata) = (log.segments, log.metadata);
     let text = format!(
@@ -172,8 +171,8 @@ fn check_log(check: &mut Check<'_>, dir: &Path) -> Result<Option<Inspected>> {
          cluster {:x}",
         metadata.node_id, metadata.cluster_id
     );
-    check.find(Verdict::Sound, dir, text);
-    Ok(Some(log))
+    check.find(Sound, dir, text);
+    log
 }
 
 /// Reports the plan of a start.
@@ -193,29 +192,27 @@ fn check_start(
         Ok(planned) => planned,
         Err(error) => {
             let place = if matches!(error, Refusal::TruncatedWal(_)) { &wal.end.0 } else { member };
-            return check.find(Verdict::Damaged, place, format!("a start is refused: {error}"));
+            return check.find(Damaged, place, format!("a start is refused: {error}"));
         }
     };
     let (path, snapshot, index) = (facts.database_path(), facts.snapshot.index, plan.database.0);
     if let Some(reason) = plan.ignored_note {
-        check.find(Verdict::Repairable, &wal.end.0, format!("{reason}, so a start ignores it"));
+        check.find(Repairable, &wal.end.0, format!("{reason}, so a start ignores it"));
     }
     if plan.uses_received {
         let text = format!("is before snapshot {snapshot}, whose database lies beside it");
-        check.find(Verdict::Repairable, &path, text);
+        check.find(Repairable, &path, text);
     }
     if plan.outcome.is_database_ahead() {
         let text =
             format!("has applied entry {index}, which the log lacks; a start goes on from it");
-        check.find(Verdict::Repairable, &path, text);
+        check.find(Repairable, &path, text);
     }
 }
 
 /// Checks each of etcd's snapshot files.
-fn check_snapshots(check: &mut Check<'_>, dir: &Path, log: &Inspected) -> Result<()> {
-    let (first, commit) = (log.bounds.0, log.hard_state.commit);
-    let recorded: Vec<(u64, u64)> =
-        log.snapshots.iter().copied().filter(|(index, _)| *index <= commit).collect();
+fn check_snapshots(check: &mut Check<'_>, dir: &Path, log: &LogSummary) -> Result<()> {
+    let recorded: Vec<(u64, u64)> = log.committed_snapshots().collect();
     let (mut newest, mut damaged) = (0, Vec::new());
     let newest_recorded = recorded.iter().map(|(index, _)| *index).max().unwrap_or(0);
     for path in snap::paths(dir).map_err(|error| other(dir, error))? {
@@ -227,36 +224,26 @@ fn check_snapshots(check: &mut Check<'_>, dir: &Path, log: &Inspected) -> Result
                 continue;
             }
         };
-        let at = (snap.index, snap.term);
-        let members = match members(&snap) {
-            Ok(members) => members,
+        let Snap { index, term, .. } = snap;
+        let is_recorded = recorded.contains(&(index, term));
+        let mut find = |verdict, text: String| check.find(verdict, &path, text);
+        match members(&snap) {
             // Its checksum is right, so a start does not pass it over.
-            Err(reason) if snap.index == newest_recorded && recorded.contains(&at) => {
-                check.find(Verdict::Damaged, &path, reason);
-                continue;
+            Err(reason) if is_recorded && index == newest_recorded => find(Damaged, reason),
+            Err(reason) => damaged.push((path, reason)),
+            Ok(_) if log.term(index).is_some_and(|logged| logged != term) => {
+                find(Damaged, format!("is of entry {index} in term {term}, the log's is another"));
             }
-            Err(reason) => {
-                damaged.push((path, reason));
-                continue;
+            Ok(members) if is_recorded => {
+                newest = newest.max(index);
+                find(Sound, format!("index {index}, term {term}, {members} members"));
             }
-        };
-        if log.term(snap.index).is_some_and(|term| term != snap.term) {
-            let text = format!("is of entry {} in term {}, the log's is another", at.0, at.1);
-            check.find(Verdict::Damaged, &path, text);
-        } else if recorded.contains(&at) {
-            newest = newest.max(snap.index);
-            let text = format!("index {}, term {}, {members} members", at.0, at.1);
-            check.find(Verdict::Sound, &path, text);
-        } else {
-            let text = format!("index {}, term {}: the log does not have it", at.0, at.1);
-            check.find(Verdict::Sound, &path, text);
+            Ok(_) => find(Sound, format!("index {index}, term {term}: the log does not have it")),
         }
     }
     // A start passes over a damaged one, as etcd does. It is refused if it needs it.
-    for (path, reason) in damaged {
-        let verdict = if newest + 1 < first { Verdict::Damaged } else { Verdict::Repairable };
-        check.find(verdict, &path, reason);
-    }
+    let verdict = if newest + 1 < log.first_index { Damaged } else { Repairable };
+    damaged.into_iter().for_each(|(path, reason)| check.find(verdict, &path, reason));
     Ok(())
 }
 
@@ -283,26 +270,24 @@ fn check_engine(
     database: Option<&Database<'_>>,
 ) -> Result<()> {
     if !dir.exists() {
-        check.find(Verdict::Sound, dir, "none: the next start makes it");
+        check.find(Sound, dir, "none: the next start makes it");
         return Ok(());
     }
-    if !ownership::is_accessible(dir) {
-        let text = "has another user's files; the next start makes it again";
-        check.find(Verdict::Repairable, dir, text);
-        return Ok(());
-    }
-    let engine = match Engine::inspect(dir, identity) {
+    let inspected = match ownership::is_accessible(dir) {
+        true => Engine::inspect(dir, identity),
+        false => Ok(Err("has another user's files".to_owned())),
+    };
+    let engine = match inspected {
         Ok(Ok(engine)) => engine,
         Ok(Err(reason)) => {
-            let text = format!("{reason}; the next start makes it again");
-            check.find(Verdict::Repairable, dir, text);
+            check.find(Repairable, dir, format!("{reason}; the next start makes it again"));
             return Ok(());
         }
         Err(EngineError::Locked(path)) => return Err(CheckError::Locked(path)),
         Err(EngineError::Io { path, source }) => return Err(CheckError::Io { path, source }),
         Err(error) => return Err(other(dir, error)),
     };
-    let facts = EngineFacts::read(&engine, database.map(|database| database.file));
+    let facts = EngineFacts::read(&engine, database.map(|database| *database.db.source()));
     let facts = facts.map_err(|error| other(dir, error))?;
     // A store that lacks a required index has been reported as a refusal.
     let (plan, index, term) = (plan_engine(&facts, log, 0), facts.index, facts.term);
@@ -311,12 +296,12 @@ fn check_engine(
             "has applied entry {index} in term {term}, which the log does not have; the next start \
              makes it again"
         );
-        check.find(Verdict::Repairable, dir, text);
+        check.find(Repairable, dir, text);
         return Ok(());
     }
     let revision = engine.revision();
     let text = format!("every row reads, up to entry {index} and revision {revision}");
-    check.find(Verdict::Sound, dir, text);
+    check.find(Sound, dir, text);
     let cause = match (plan, database) {
         (EnginePlan::OtherDatabase, _) => {
             "was made from another state of the database file; the next start makes it again"
@@ -328,6 +313,6 @@ fn check_engine(
         (_, Some(database)) => return rows::compare(check, dir, &engine, database),
         (_, None) => return Ok(()),
     };
-    check.find(Verdict::Repairable, dir, cause);
+    check.find(Repairable, dir, cause);
     Ok(())
 }

@@ -1,8 +1,10 @@
 //! Checks a file from `etcdctl snapshot save`: etcd's database, followed by its SHA-256.
 
-use super::database::{self, Unusable};
+use super::database::{self, Database};
 use super::{Check, CheckError, Report, Result, Verdict, io, other};
+use crate::import::ImportError;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+use rusd_bbolt::Totals;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -47,19 +49,17 @@ pub fn check_snapshot(path: &Path, report: &mut dyn Report) -> Result<Verdict> {
     if verdict == Verdict::Damaged {
         return Ok(verdict);
     }
-    match database::read(&mut check, &file) {
-        Ok(found) => {
-            let (rows, buckets, revision) =
-                (found.totals.rows, found.totals.buckets, found.revision);
+    match database::read(&mut check, path, &file) {
+        Ok(Database { totals: Totals { rows, buckets, .. }, revision, remark, .. }) => {
             let text = format!("{rows} rows in {buckets} buckets, up to revision {revision}");
-            check.find(Verdict::Sound, path, text + &found.lost_values_remark());
+            check.find(Verdict::Sound, path, text + &remark);
         }
-        Err(Unusable::File(rusd_bbolt::Error::Io { source, .. }))
+        Err(ImportError::File(rusd_bbolt::Error::Io { source, .. }))
             if source.kind() != std::io::ErrorKind::UnexpectedEof =>
         {
             return Err(io(path)(source));
         }
-        Err(error) => check.find(Verdict::Damaged, path, error.to_string()),
+        Err(error) => check.find(Verdict::Damaged, path, database::reason(error)),
     }
     Ok(check.verdict)
 }
