@@ -20,7 +20,7 @@ use super::image::ImageError;
 use super::import::{self, ImportError};
 use super::{files, space};
 use bytes::Bytes;
-use incremental::{Growing, Grown, NotGrown};
+use incremental::{Growing, Grown};
 use open_events::Visits;
 use replacement::Replacement;
 use retired::Retired;
@@ -167,7 +167,7 @@ impl Checkpoint {
     /// Bytes that a growth will about take beside the new rows; `None` if the file cannot grow.
     pub fn growth_bytes(&self) -> Option<u64> {
         let current = self.current.as_ref().filter(|current| current.can_grow())?;
-        Some(current.growing.as_ref().map_or(0, Growing::overhead))
+        Some(current.growing.as_ref().map_or(0, |growing| growing.overhead))
     }
 
     pub fn bytes(&self) -> u64 {
@@ -289,8 +289,12 @@ impl Checkpoint {
         let path = self.path();
         let io = |source| CheckpointError::Io { path: path.clone(), source };
         let Some(current) = &mut self.current else { unreachable!("it was grown in a file") };
-        let (id, page) = grown.meta_page();
-        current.remember(id, &page, engine)?;
+        let (id, page) = grown.settled.meta_page();
+        // Until the meta page is written, nobody knows which of these states the file is in.
+        let file = Fingerprint::of(&current.file)?;
+        let (before, after) = (file.state(), file.with_meta_page(id, &page).state());
+        engine.writing_origin([before, after].concat().into())?;
+        current.in_doubt = true;
         failpoint::io(failpoint::CHECKPOINT_FLIP).map_err(io)?;
         let growing = grown.commit().map_err(|error| io(io::Error::other(error)))?;
         (current.meta, current.index) = (*growing.meta(), index);
@@ -300,16 +304,6 @@ impl Checkpoint {
 }
 
 impl Current {
-    /// Has the engine remember the state before and after the meta page is written. Until that is
-    /// done nobody knows which of them the file is in.
-    fn remember(&mut self, id: u64, page: &[u8], engine: &Engine) -> Result<()> {
-        let file = Fingerprint::of(&self.file)?;
-        let (before, after) = (file.state(), file.with_meta_page(id, page).state());
-        engine.writing_origin([before, after].concat().into())?;
-        self.in_doubt = true;
-        Ok(())
-    }
-
     fn can_grow(&self) -> bool {
         self.meta.page_bytes as usize == PAGE_BYTES && !self.in_doubt && !self.unfit
     }
@@ -326,16 +320,10 @@ impl Current {
             .map_err(|error| ImageError::Row(WriteError::Io(error)))?;
         let growing = self.growing.take();
         let grown = growing.map_or_else(|| Growing::open(&self.file, &self.pins), Ok);
-        match grown.and_then(|growing| growing.grow(view, leases, expected, pace)) {
-            Ok(grown) => {
-                Ok(Prepared { index, bytes: grown.bytes(), tree: Tree::Grown(grown.into()) })
-            }
-            Err(NotGrown::Unfit(reason)) => {
-                self.unfit = true;
-                Err(CheckpointError::CannotGrow(reason))
-            }
-            Err(NotGrown::Error(error)) => Err(error),
-        }
+        let grown = grown.and_then(|growing| growing.grow(view, leases, expected, pace));
+        self.unfit |= matches!(grown, Err(CheckpointError::CannotGrow(_)));
+        let grown = Box::new(grown?);
+        Ok(Prepared { index, bytes: grown.settled.bytes(), tree: Tree::Grown(grown) })
     }
 }
 

@@ -1,6 +1,7 @@
 //! What a start that is refused for damage tells its operator to do.
 
 use rusd_base::ids::MemberId;
+use rusd_base::url;
 use rusd_config::settings::Config;
 use rusd_storage::datadir::DataDir;
 use rusd_storage::import;
@@ -15,26 +16,14 @@ pub(super) fn short_log(config: &Config, dir: &DataDir, wal_dir: &Path, broken: 
         Some(members) => members.values().all(|member| member.id == own.0 || member.is_learner),
         None => config.initial_cluster.len() < 2,
     };
-    match is_alone {
-        true => format!("{broken}. {}", keep_the_most(config, dir, wal_dir, broken)),
-        false => format!(
-            "{broken}. This member's vote could lose an acknowledged write. {}",
-            join_anew(config, own)
-        ),
+    if is_alone {
+        return format!("{broken}. {}", keep_the_most(config, dir, wal_dir, broken));
     }
-}
-
-fn peer_urls(config: &Config) -> String {
-    let urls = config.initial_advertise_peer_urls.iter().map(ToString::to_string);
-    urls.collect::<Vec<_>>().join(",")
-}
-
-fn join_anew(config: &Config, own: MemberId) -> String {
+    let (name, urls) = (&config.name, url::join(&config.initial_advertise_peer_urls));
     format!(
-        "Move its data and its log away, and start it with the settings that these print: \
-         etcdctl member remove {own} && etcdctl member add {} --learner --peer-urls={}",
-        config.name,
-        peer_urls(config)
+        "{broken}. This member's vote could lose an acknowledged write. Move its data and its log \
+         away, and start it with the settings that these print: etcdctl member remove {own} && \
+         etcdctl member add {name} --learner --peer-urls={urls}"
     )
 }
 
@@ -53,7 +42,7 @@ fn keep_the_most(config: &Config, dir: &DataDir, wal_dir: &Path, broken: &Broken
             dir.engine().display()
         );
     }
-    let (name, urls) = (&config.name, peer_urls(config));
+    let (name, urls) = (&config.name, url::join(&config.initial_advertise_peer_urls));
     let cluster: Vec<String> = urls.split(',').map(|url| format!("{name}={url}")).collect();
     format!(
         "{lost}; the database is whole up to entry {whole}. To go on from there, in a new \

@@ -40,66 +40,41 @@ pub(super) struct Growing {
     /// Of the view that the file's leases are from, if this value wrote them.
     lease_generation: Option<u64>,
     /// Bytes of the newest growth beside the pages of new rows.
-    overhead: u64,
+    pub(super) overhead: u64,
 }
 
 /// A growth that is on the disk and that no meta page names yet.
 #[derive(Debug)]
 pub(super) struct Grown {
-    settled: Settled<Arc<File>>,
+    pub(super) settled: Settled<Arc<File>>,
     written: BTreeMap<&'static str, Bytes>,
     lease_generation: Option<u64>,
     overhead: u64,
 }
 
-/// The file is written anew if it cannot grow.
-pub(super) enum NotGrown {
-    Unfit(String),
-    /// Neither helps.
-    Error(CheckpointError),
-}
-
-impl From<GrowError> for NotGrown {
-    fn from(error: GrowError) -> NotGrown {
-        match error {
-            GrowError::Io(error) | GrowError::Row(WriteError::Io(error)) => {
-                NotGrown::Error(ImageError::Row(WriteError::Io(error)).into())
-            }
-            GrowError::Row(error) => NotGrown::Error(ImageError::Row(error).into()),
-            GrowError::Stopped => NotGrown::Error(CheckpointError::Stopped),
-            GrowError::Read(_) | GrowError::NotNext { .. } | GrowError::Unfit(_) => {
-                NotGrown::Unfit(error.to_string())
-            }
+/// The file is written anew after [`CheckpointError::CannotGrow`]; that helps with no other error.
+fn classify(error: GrowError) -> CheckpointError {
+    match error {
+        GrowError::Io(error) => ImageError::Row(WriteError::Io(error)).into(),
+        GrowError::Row(error) => ImageError::Row(error).into(),
+        GrowError::Stopped => CheckpointError::Stopped,
+        GrowError::Read(_) | GrowError::NotNext { .. } | GrowError::Unfit(_) => {
+            CheckpointError::CannotGrow(error.to_string())
         }
-    }
-}
-
-impl From<ImageError> for NotGrown {
-    fn from(error: ImageError) -> NotGrown {
-        NotGrown::Error(error.into())
     }
 }
 
 impl Growing {
     /// Reads what growing needs; the whole file if it has no list of what is free.
-    pub(super) fn open(file: &Arc<File>, pins: &Pins) -> std::result::Result<Growing, NotGrown> {
-        let grower = Grower::open_pinned(file.clone(), GROWING, pins.clone())?;
-        Ok(Growing {
-            grower,
-            written: BTreeMap::new(),
-            lease_generation: None,
-            overhead: OVERHEAD_BYTES_MIN,
-        })
+    pub(super) fn open(file: &Arc<File>, pins: &Pins) -> Result<Growing> {
+        let grower = Grower::open_pinned(file.clone(), GROWING, pins.clone()).map_err(classify)?;
+        let (written, overhead) = (BTreeMap::new(), OVERHEAD_BYTES_MIN);
+        Ok(Growing { grower, written, lease_generation: None, overhead })
     }
 
     /// The state that the file has.
     pub(super) fn meta(&self) -> &Meta {
         self.grower.meta()
-    }
-
-    /// Bytes of the newest growth that were no new rows.
-    pub(super) fn overhead(&self) -> u64 {
-        self.overhead
     }
 
     /// Writes what the view has and the file lacks, without what has gone since.
@@ -109,50 +84,50 @@ impl Growing {
         leases: LeaseChanges,
         expected: u64,
         pace: Pace<'_>,
-    ) -> std::result::Result<Grown, NotGrown> {
+    ) -> Result<Grown> {
         let Growing { grower, mut written, lease_generation, .. } = self;
         let follows = lease_generation.is_some_and(|before| before + 1 == leases.generation);
         let changed_leases = leases.keys.filter(|_| follows);
         let last = grower.last_key().map(<[u8]>::to_vec);
         let mut growth = grower.begin();
         if view.removed().next().is_some() {
-            growth.prune(view.removed(), part_bytes(expected), pace)?;
+            growth.prune(view.removed(), part_bytes(expected), pace).map_err(classify)?;
         }
         let pruned = growth.bytes();
         let mut feed = Feed { growth, pace, synced: pruned, expected };
         let mut rows = 0;
         for (name, bucket) in BUCKETS {
             if bucket == Bucket::Key {
-                feed.growth.bucket(GROWING)?;
+                feed.growth.bucket(GROWING).map_err(classify)?;
                 // The key behind the last.
                 let from = last.as_ref().map(|last| [&last[..], &[0]].concat());
                 for row in view.rows_from(bucket, &from.unwrap_or_default()) {
-                    let (key, value) = row.map_err(ImageError::from)?;
+                    let (key, value) = row?;
                     rows += ELEMENT_BYTES + (key.len() + value.len()) as u64;
                     feed.row(&key, &value)?;
                 }
                 continue;
             }
             if bucket != Bucket::Lease {
-                let digest = digest(view, bucket).map_err(NotGrown::Error)?;
+                let digest = digest(view, bucket)?;
                 if written.insert(name, digest.clone()) == Some(digest) {
                     continue;
                 }
             } else if let Some(keys) = &changed_leases {
                 let changes = keys.iter().map(|key| Ok((key.clone(), view.get(bucket, key)?)));
-                let changes: Vec<_> = changes.collect::<Result<_>>().map_err(NotGrown::Error)?;
+                let changes: Vec<_> = changes.collect::<Result<_>>()?;
                 if !changes.is_empty() {
-                    feed.growth.edit(name.as_bytes(), changes.into_iter())?;
+                    feed.growth.edit(name.as_bytes(), changes.into_iter()).map_err(classify)?;
                 }
                 continue;
             }
-            feed.growth.bucket(name.as_bytes())?;
+            feed.growth.bucket(name.as_bytes()).map_err(classify)?;
             for row in view.rows(bucket) {
-                let (key, value) = row.map_err(ImageError::from)?;
+                let (key, value) = row?;
                 feed.row(&key, &value)?;
             }
         }
-        let settled = feed.growth.settle()?;
+        let settled = feed.growth.settle().map_err(classify)?;
         // A page may be half empty when rows are large: the next growth does not pay for that.
         let overhead = settled.bytes().saturating_sub(pruned + 2 * rows).max(OVERHEAD_BYTES_MIN);
         Ok(Grown { settled, written, lease_generation: Some(leases.generation), overhead })
@@ -160,14 +135,6 @@ impl Growing {
 }
 
 impl Grown {
-    pub(super) fn bytes(&self) -> u64 {
-        self.settled.bytes()
-    }
-
-    pub(super) fn meta_page(&self) -> (u64, Vec<u8>) {
-        self.settled.meta_page()
-    }
-
     /// Makes it the file's state.
     pub(super) fn commit(self) -> std::result::Result<Growing, GrowError> {
         let Grown { settled, written, lease_generation, overhead } = self;
@@ -185,13 +152,13 @@ struct Feed<'a> {
 }
 
 impl Feed<'_> {
-    fn row(&mut self, key: &[u8], value: &[u8]) -> std::result::Result<(), NotGrown> {
-        self.growth.row(key, value)?;
+    fn row(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
+        self.growth.row(key, value).map_err(classify)?;
         if self.growth.bytes() - self.synced >= part_bytes(self.expected.max(self.synced)) {
-            self.growth.sync()?;
+            self.growth.sync().map_err(classify)?;
             self.synced = self.growth.bytes();
             if !(self.pace)() {
-                return Err(NotGrown::Error(CheckpointError::Stopped));
+                return Err(CheckpointError::Stopped);
             }
         }
         Ok(())

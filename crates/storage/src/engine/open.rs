@@ -116,8 +116,7 @@ pub(super) fn open(
         tracing::warn!(dir = %dir.display(), "the engine's directory is a file: it is removed");
         std::fs::remove_file(dir).map_err(io(dir))?;
     }
-    let empty = is_missing_or_empty(dir)?;
-    let kind = if empty {
+    let kind = if is_missing_or_empty(dir)? {
         OpenKind::Fresh
     } else {
         match open_existing(dir, identity) {
@@ -258,13 +257,9 @@ fn open_existing(dir: &Path, identity: Metadata) -> Result<OnDisk, Refused> {
         return damaged(format!("{} is not what was written", list.display()));
     }
     let checked = std::panic::catch_unwind(AssertUnwindSafe(|| check(&found, identity)));
-    match checked {
-        Ok(Ok((position, last_level, newest))) => {
-            Ok(OnDisk { position, last_level, newest, ..found })
-        }
-        Ok(Err(reason)) => damaged(reason),
-        Err(_) => damaged("reading it panicked".into()),
-    }
+    let checked = checked.unwrap_or_else(|_| Err("reading it panicked".into()));
+    let (position, last_level, newest) = checked.map_err(Refused::Damaged)?;
+    Ok(OnDisk { position, last_level, newest, ..found })
 }
 
 /// Whether an error may come from missing or short files rather than from the system's limits.

@@ -2,7 +2,7 @@
 //! entries, and the handle that reads ranges of the log.
 
 use super::WalError;
-use super::record::{self, ENTRY, FRAME_BYTES, Record, SECTOR};
+use super::record::{self, ENTRY, FRAME_BYTES, SECTOR};
 use parking_lot::RwLock;
 use rusd_pb::raftpb::Entry;
 use std::fs::File;
@@ -309,13 +309,8 @@ impl WalReader {
                 _ => Frames::new(point.segment.clone(), point.offset, expected)?,
             };
             let mut crc = point.crc;
-            let mut next = point.index;
-            while next < end.min(hi) {
-                let (entry, sum) = next_entry(&mut frames, &point.segment, crc, next, lo)?;
-                crc = sum;
-                let Some(entry) = entry else { continue };
-                next += 1;
-                if let Some(entry) = entry.filter(|e| e.index >= lo)
+            for index in point.index..end.min(hi) {
+                if let Some(entry) = next_entry(&mut frames, &point.segment, &mut crc, index, lo)?
                     && !visit(entry)?
                 {
                     return Ok(());
@@ -327,53 +322,40 @@ impl WalReader {
     }
 }
 
-/// Reads one record: `None` if it is no entry, `Some(None)` for an entry below `lo`. With it the
-/// checksum reached.
-#[allow(clippy::type_complexity)]
+/// Reads on to the next entry, which must have this index, and continues `crc` over the records.
+/// An entry below `lo` is only checked.
 fn next_entry(
     frames: &mut Frames,
     segment: &Segment,
-    crc: u32,
+    crc: &mut u32,
     index: u64,
     lo: u64,
-) -> Result<(Option<Option<Entry>>, u32), WalError> {
-    let at = frames.offset();
-    let Frame::Record { offset, bytes, .. } = frames.next()? else {
-        return Err(segment.corrupt(at, format!("entry {index} is missing")));
-    };
-    let Some(Record { kind, crc: stored, data }) = record::record(bytes) else {
-        return Err(segment.corrupt(offset, "malformed record"));
-    };
-    let sum = crc32c::crc32c_append(crc, data);
-    if sum != stored {
-        return Err(segment.corrupt(offset, "crc mismatch"));
-    }
-    if kind != ENTRY {
-        return Ok((None, sum));
-    }
-    let Some(head) = record::entry_head(data) else {
-        return Err(segment.corrupt(offset, "malformed entry"));
-    };
-    if head.index != index {
-        let reason = format!("entry {} where {index} was expected", head.index);
-        return Err(segment.corrupt(offset, reason));
-    }
-    if index < lo {
-        return Ok((Some(None), sum));
-    }
-    match record::entry(data) {
-        Some(entry) => Ok((Some(Some(entry)), sum)),
-        None => Err(segment.corrupt(offset, "malformed entry")),
+) -> Result<Option<Entry>, WalError> {
+    loop {
+        let at = frames.offset();
+        let Frame::Record { offset, bytes, .. } = frames.next()? else {
+            return Err(segment.corrupt(at, format!("entry {index} is missing")));
+        };
+        let corrupt = |reason: &str| segment.corrupt(offset, reason);
+        let record = record::record(bytes).ok_or_else(|| corrupt("malformed record"))?;
+        *crc = crc32c::crc32c_append(*crc, record.data);
+        if *crc != record.crc {
+            return Err(corrupt("crc mismatch"));
+        }
+        if record.kind != ENTRY {
+            continue;
+        }
+        let malformed = || corrupt("malformed entry");
+        let found = record::entry_head(record.data).ok_or_else(malformed)?.index;
+        if found != index {
+            return Err(corrupt(&format!("entry {found} where {index} was expected")));
+        }
+        return (index >= lo).then(|| record::entry(record.data).ok_or_else(malformed)).transpose();
     }
 }
 
 impl rusd_raft::log::Archive for WalReader {
-    fn entries(
-        &self,
-        low: u64,
-        high: u64,
-        bytes_max: u64,
-    ) -> std::result::Result<Vec<Entry>, String> {
+    fn entries(&self, low: u64, high: u64, bytes_max: u64) -> Result<Vec<Entry>, String> {
         WalReader::entries(self, low, high, bytes_max).map_err(|error| error.to_string())
     }
 }
