@@ -336,37 +336,22 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_gets_the_file_that_has_the_name() {
-        let tmp = tempfile::tempdir().unwrap();
-        let (db, other) = (tmp.path().join("db"), tmp.path().join("other"));
-        std::fs::write(&db, b"x").unwrap();
-        let held = lock_database(&db).unwrap();
-        let waiter = std::thread::spawn({
-            let db = db.clone();
-            move || lock_database(&db).unwrap().unwrap().metadata().unwrap().len()
-        });
-        std::fs::write(&other, b"yz").unwrap();
-        std::fs::rename(&other, &db).unwrap();
-        drop(held);
-        assert_eq!(waiter.join().unwrap(), 2);
-    }
-
-    #[test]
-    fn lock_allows_for_a_tool_that_renames_after_it_has_unlocked() {
-        let tmp = tempfile::tempdir().unwrap();
-        let (db, copy) = (tmp.path().join("db"), tmp.path().join("copy"));
-        std::fs::write(&db, b"x").unwrap();
-        std::fs::write(&copy, b"yz").unwrap();
-        let tool = lock_database(&db).unwrap();
-        let member = std::thread::spawn({
-            let db = db.clone();
-            move || lock_database(&db).unwrap().unwrap().metadata().unwrap().len()
-        });
-        std::thread::sleep(Duration::from_millis(200));
-        drop(tool);
-        std::thread::sleep(Duration::from_millis(20));
-        std::fs::rename(&copy, &db).unwrap();
-        assert_eq!(member.join().unwrap(), 2);
+    fn lock_is_on_the_file_that_a_tool_renames_before_or_just_after_it_unlocks() {
+        for unlocks_first in [false, true] {
+            let tmp = tempfile::tempdir().unwrap();
+            let (db, copy) = (tmp.path().join("db"), tmp.path().join("copy"));
+            std::fs::write(&db, b"x").unwrap();
+            std::fs::write(&copy, b"yz").unwrap();
+            let mut tool = lock_database(&db).unwrap();
+            let path = db.clone();
+            let member = std::thread::spawn(move || lock_database(&path).unwrap().unwrap());
+            std::thread::sleep(Duration::from_millis(200));
+            tool.take_if(|_| unlocks_first);
+            std::thread::sleep(Duration::from_millis(20));
+            std::fs::rename(&copy, &db).unwrap();
+            drop(tool);
+            assert_eq!(member.join().unwrap().metadata().unwrap().len(), 2);
+        }
     }
 
     #[test]

@@ -203,58 +203,34 @@ impl Image for StoreImage {
 mod tests {
     use super::*;
     use crate::engine::Engine;
-    use crate::wal::Metadata;
-    use rusd_bbolt::{Db, Direction, Item};
-    use rusd_mvcc::backend::{Backend, Batch, Bucket};
-    use std::collections::BTreeMap;
-
-    fn engine(dir: &std::path::Path) -> Engine {
-        let id = Metadata { node_id: 7, cluster_id: 9 };
-        Engine::open(dir, id, Box::new(|reason| panic!("{reason}"))).unwrap().engine
-    }
+    use crate::testing::{batch, new_engine};
+    use rusd_bbolt::testing::{Buckets, content};
+    use rusd_bbolt::{Db, Direction};
+    use rusd_mvcc::backend::{Backend, Bucket};
 
     fn put(engine: &Engine, index: u64, bucket: Bucket, key: &[u8], value: Vec<u8>) {
-        let row = (bucket, Bytes::copy_from_slice(key), Some(value.into()));
-        let revision = index as i64;
-        let ops = vec![row];
-        engine.submit(Batch { ops, consistent_index: index, term: 3, revision, size_bytes: 0 });
+        engine.submit(batch(index, vec![(bucket, key.to_vec().into(), Some(value.into()))]));
     }
 
-    type Buckets = BTreeMap<String, Vec<(Bytes, Bytes)>>;
-
-    fn file(mut image: StoreImage, bytes: usize) -> (Bytes, Buckets) {
+    /// Reads the rest of an image whose first bytes are in `file`, and checks the whole.
+    fn finish(mut image: StoreImage, mut file: Vec<u8>, bytes: usize) -> (Bytes, Buckets) {
         while image.size(1_000).unwrap().is_none() {}
-        let total = image.left;
-        let mut file = Vec::new();
-        loop {
+        let total = file.len() as u64 + image.left;
+        while image.left > 0 {
             let part = image.read(bytes).unwrap();
             assert!(part.len() == bytes || image.left == 0);
-            if part.is_empty() {
-                break;
-            }
             file.extend_from_slice(&part);
             assert_eq!(image.left, total - file.len() as u64);
         }
-        assert_eq!(file.len() as u64, total);
-        let file = Bytes::from(file);
-        let db = Db::open(file.clone()).unwrap();
+        assert!(image.read(bytes).unwrap().is_empty());
+        let db = Db::open(Bytes::from(file)).unwrap();
         db.check().unwrap();
-        let mut found = Buckets::new();
-        for item in db.walk(&db.root(), Direction::Forward) {
-            let Item::Bucket(name, bucket) = item.unwrap() else { panic!("a row") };
-            let rows = db.walk(&bucket, Direction::Forward).map(|item| match item.unwrap() {
-                Item::Row(key, value) => (key, value),
-                Item::Bucket(..) => panic!("a bucket"),
-            });
-            found.insert(String::from_utf8(name.to_vec()).unwrap(), rows.collect());
-        }
-        (file, found)
+        (db.source().clone(), content(&db, Direction::Forward))
     }
 
     #[test]
     fn an_image_is_of_one_moment() {
-        let tmp = tempfile::tempdir().unwrap();
-        let engine = engine(tmp.path());
+        let (_tmp, engine) = new_engine();
         for n in 1..=3_000u64 {
             put(&engine, n, Bucket::Key, &n.to_be_bytes(), vec![n as u8; 1 + (n % 400) as usize]);
         }
@@ -268,40 +244,28 @@ mod tests {
             put(&engine, 3_003, Bucket::Key, &1u64.to_be_bytes(), vec![0; 9_000]);
         }
         put(&engine, 3_004, Bucket::Auth, b"later", vec![1]);
-        let (expected, found) = file(StoreImage::new(view), 32 * 1024);
-        assert_eq!(image.read(10).unwrap(), expected[..10]);
-        let (_, same) = file_after(image, expected.slice(..10));
-        assert_eq!(found, same);
-        assert_eq!(found.len(), 10);
-        assert_eq!(found["key"].len(), 3_001);
-        assert_eq!(found["key"][0].1, vec![1u8; 2]);
-        assert_eq!(found["lease"], [(Bytes::from("lease"), Bytes::from(vec![1; 30]))]);
-        assert!(found["auth"].is_empty());
-        let index = (Bytes::from("consistent_index"), Bytes::from(3_002u64.to_be_bytes().to_vec()));
-        assert_eq!(found["meta"][0], index);
-        engine.close().unwrap();
-    }
-
-    fn file_after(mut image: StoreImage, begun: Bytes) -> (Bytes, Buckets) {
-        image.left += begun.len() as u64;
-        let made = image.made();
-        *made = BytesMut::from(&[&begun[..], made].concat()[..]);
-        file(image, 1_000)
+        let (expected, found) = finish(StoreImage::new(view), Vec::new(), 32 * 1024);
+        let begun = image.read(10).unwrap().to_vec();
+        assert!(finish(image, begun, 1_000).0 == expected);
+        let rows = |bucket: &str| Vec::from_iter(found[bucket.as_bytes()].clone());
+        assert_eq!((found.len(), rows("key").len()), (10, 3_001));
+        assert_eq!(rows("key")[0].1, [1; 2]);
+        assert_eq!(rows("lease"), [(b"lease".to_vec(), vec![1; 30])]);
+        assert!(rows("auth").is_empty());
+        assert_eq!(rows("meta")[0], rusd_bbolt::testing::consistent_index(3_002));
     }
 
     #[test]
     fn an_empty_store_has_all_buckets() {
-        let tmp = tempfile::tempdir().unwrap();
-        let engine = engine(tmp.path());
-        let (bytes, found) = file(StoreImage::new(engine.view().unwrap()), 4096);
+        let (_tmp, engine) = new_engine();
+        let (bytes, found) = finish(StoreImage::new(engine.view().unwrap()), Vec::new(), 4096);
         assert_eq!((bytes.len(), found.len()), (4 * 4096, 10));
-        assert!(found.values().all(Vec::is_empty));
+        assert!(found.values().all(|rows| rows.is_empty()));
     }
 
     #[test]
     fn a_row_that_bbolt_cannot_hold_is_an_error() {
-        let tmp = tempfile::tempdir().unwrap();
-        let engine = engine(tmp.path());
+        let (_tmp, engine) = new_engine();
         put(&engine, 1, Bucket::AuthUsers, &[b'u'; 40_000], vec![1]);
         let error = StoreImage::new(engine.view().unwrap()).prepare().unwrap_err();
         assert!(error.contains("bucket \"authUsers\": a row of 40000"), "{error}");

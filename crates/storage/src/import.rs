@@ -197,61 +197,40 @@ pub fn rows(file: &File, bucket: &[u8]) -> Result<Vec<(Bytes, Bytes)>, ImportErr
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wal::Metadata;
+    use crate::testing::{meta, new_engine, open, revision_key};
     use rusd_bbolt::testing::{self, Rows};
-    use rusd_mvcc::backend::RowReader as _;
-    use std::ops::ControlFlow;
+    use std::os::fd::AsRawFd as _;
     use std::os::unix::fs::FileExt;
-    use std::path::Path;
 
     fn import(file: &File, engine: &Engine) -> Result<(), ImportError> {
         super::import(Path::new("db"), file, Trust::Unknown, engine)
     }
 
-    fn engine(dir: &Path) -> Engine {
-        let id = Metadata { node_id: 7, cluster_id: 9 };
-        Engine::open(dir, id, Box::new(|reason| panic!("{reason}"))).unwrap().engine
+    fn file(buckets: &[(&str, Rows)]) -> File {
+        let file = tempfile::tempfile().unwrap();
+        file.write_all_at(&testing::file(1, buckets), 0).unwrap();
+        file
     }
 
-    fn file(path: &Path, buckets: &[(&str, Rows)]) -> File {
-        std::fs::write(path, testing::file(1, buckets)).unwrap();
-        File::options().read(true).write(true).open(path).unwrap()
-    }
-
-    fn keys(count: u64) -> Rows {
-        let key = |n: u64| [&n.to_be_bytes()[..], b"_", &[0; 8]].concat();
-        (2..2 + count).map(|n| (key(n), vec![n as u8; 700])).collect()
-    }
-
-    fn meta() -> Rows {
-        let row = |key: &str, n: u64| (key.as_bytes().to_vec(), n.to_be_bytes().to_vec());
-        vec![row("consistent_index", 44), row("term", 3)]
+    fn keys(count: u64) -> (&'static str, Rows) {
+        ("key", (2..2 + count).map(|n| (revision_key(n), vec![n as u8; 700])).collect())
     }
 
     fn count(engine: &Engine, bucket: Bucket) -> usize {
-        let mut rows = 0;
-        let visit = &mut |_: &[u8], _: &Bytes| {
-            rows += 1;
-            ControlFlow::Continue(())
-        };
-        engine.scan(bucket, b"", None, visit).unwrap();
-        rows
+        engine.view().unwrap().rows(bucket).map(Result::unwrap).count()
     }
 
     #[test]
     fn an_import_brings_rows_position_and_fingerprint() {
-        let tmp = tempfile::tempdir().unwrap();
+        let (tmp, filled) = new_engine();
         let lease = vec![(vec![0; 8], vec![1])];
-        let buckets = [("key", keys(9_000)), ("lease", lease), ("meta", meta()), ("other", vec![])];
-        let db = file(&tmp.path().join("db"), &buckets);
-        let dir = tmp.path().join("fjall");
-        let filled = engine(&dir);
+        let db = file(&[keys(9_000), ("lease", lease), meta(44, 3), ("other", vec![])]);
         assert_eq!(filled.origin(), None);
         import(&db, &filled).unwrap();
         assert_eq!((filled.position(), filled.revision()), ((44, 3), 9_001));
         filled.close().unwrap();
         drop(filled);
-        let filled = engine(&dir);
+        let filled = open(&tmp.path().join("fjall")).engine;
         assert_eq!((filled.position(), filled.revision()), ((44, 3), 9_001));
         assert!(filled.lacks(None) && count(&filled, Bucket::Key) == 0);
         let same = Arc::new(db.try_clone().unwrap());
@@ -262,7 +241,7 @@ mod tests {
         assert_eq!(rows, [9_000, 1, 2]);
         let origin = Fingerprint::of(&db).unwrap().whole();
         assert_eq!(filled.origin(), Some(origin.clone()));
-        let same = File::open(tmp.path().join("db")).unwrap();
+        let same = File::open(format!("/proc/self/fd/{}", db.as_raw_fd())).unwrap();
         assert_eq!(Fingerprint::of(&same).unwrap().whole(), origin);
         // As after one transaction more.
         db.write_all_at(&7u64.to_le_bytes(), 4096 + 16 + 48).unwrap();
@@ -271,27 +250,24 @@ mod tests {
 
     #[test]
     fn a_backup_without_the_store_is_empty() {
-        let tmp = tempfile::tempdir().unwrap();
-        let db = file(&tmp.path().join("db"), &[("members", vec![]), ("meta", meta())]);
-        let filled = engine(&tmp.path().join("fjall"));
+        let (_tmp, filled) = new_engine();
+        let db = file(&[("members", vec![]), meta(44, 3)]);
         import(&db, &filled).unwrap();
         assert_eq!((filled.position(), filled.revision()), ((44, 3), 0));
     }
 
     #[test]
     fn what_is_not_etcds_is_refused_and_leaves_no_fingerprint() {
-        let tmp = tempfile::tempdir().unwrap();
         let short = vec![(b"consistent_index".to_vec(), vec![1])];
         let odd = vec![(b"odd".to_vec(), vec![1])];
         let cases = [
-            (vec![("key", keys(5))], "no bucket meta"),
-            (vec![("key", keys(5)), ("meta", short)], "consistent_index has 1 bytes"),
-            (vec![("key", odd), ("meta", meta())], "no revision"),
+            (vec![keys(5)], "no bucket meta"),
+            (vec![keys(5), ("meta", short)], "consistent_index has 1 bytes"),
+            (vec![("key", odd), meta(44, 3)], "no revision"),
         ];
-        for (i, (buckets, reason)) in cases.into_iter().enumerate() {
-            let db = file(&tmp.path().join(format!("db{i}")), &buckets);
-            let filled = engine(&tmp.path().join(format!("fjall{i}")));
-            let error = import(&db, &filled).unwrap_err().to_string();
+        for (buckets, reason) in cases {
+            let (_tmp, filled) = new_engine();
+            let error = import(&file(&buckets), &filled).unwrap_err().to_string();
             assert!(error.contains(reason), "{error}");
             filled.flush().unwrap();
             assert_eq!((filled.origin(), filled.position()), (None, (0, 0)));
@@ -300,11 +276,10 @@ mod tests {
 
     #[test]
     fn a_damaged_file_is_refused_before_anything_is_copied() {
-        let tmp = tempfile::tempdir().unwrap();
-        let db = file(&tmp.path().join("db"), &[("key", keys(9_000)), ("meta", meta())]);
+        let (_tmp, filled) = new_engine();
+        let db = file(&[keys(9_000), meta(44, 3)]);
         let pages = db.metadata().unwrap().len() / 4096;
         db.write_all_at(&[0xff; 30], (pages / 2) * 4096 + 8).unwrap();
-        let filled = engine(&tmp.path().join("fjall"));
         let error = import(&db, &filled).unwrap_err().to_string();
         assert!(error.starts_with(&format!("bbolt: page {}: ", pages / 2)), "{error}");
         assert_eq!(count(&filled, Bucket::Key), 0);

@@ -95,7 +95,6 @@ mod tests {
 
     #[test]
     fn a_downgrade_that_ended_is_no_version() {
-        let path = tempfile::tempdir().unwrap().path().with_extension("db");
         let row = |key: &str, value: &str| (key.as_bytes().to_vec(), value.as_bytes().to_vec());
         let member =
             r#"{"id":10,"peerURLs":["http://a:1"],"name":"m","clientURLs":["http://a:2"]}"#;
@@ -106,9 +105,8 @@ mod tests {
             ("members_removed", vec![row("b", "removed")]),
             ("meta", vec![]),
         ];
-        std::fs::write(&path, testing::file(1, &buckets)).unwrap();
-        let file = File::open(&path).unwrap();
-        std::fs::remove_file(&path).unwrap();
+        let mut file = tempfile::tempfile().unwrap();
+        std::io::Write::write_all(&mut file, &testing::file(1, &buckets)).unwrap();
         let members = Beginning::of_database(&file).unwrap().cluster.members().clone();
         assert_eq!(members.version(), Some("3.6.0"));
         assert_eq!(members.iter().map(|member| member.name.as_str()).collect::<Vec<_>>(), ["m"]);

@@ -35,4 +35,6 @@ pub mod recovery;
 pub mod salvage;
 pub mod snap;
 pub mod space;
+#[cfg(test)]
+mod testing;
 pub mod wal;

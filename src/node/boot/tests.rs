@@ -130,6 +130,13 @@ fn boot_revision(config: &Config) -> i64 {
     booted.state.machine.revision()
 }
 
+/// Returns the whole error.
+fn assert_refused(config: &Config, reason: &str) -> String {
+    let error = boot(config, &Nobody).err().unwrap();
+    assert!(error.contains(reason), "{error}");
+    error
+}
+
 #[test]
 fn boot_tells_a_damaged_database_from_a_changed_one() {
     let dir = tempfile::tempdir().unwrap();
@@ -158,11 +165,9 @@ fn boot_tells_a_damaged_database_from_a_changed_one() {
     assert!(error.contains("its checksum differs"), "{error}");
     // A page that is none: nothing else has these rows, with the engine or without.
     changed(at / 4096 * 4096..at / 4096 * 4096 + 16);
-    let error = boot(&config, &Nobody).err().unwrap();
-    assert!(error.contains("snap/db: bbolt: page"), "{error}");
+    assert_refused(&config, "snap/db: bbolt: page");
     std::fs::remove_dir_all(&engine).unwrap();
-    let error = boot(&config, &Nobody).err().unwrap();
-    assert!(error.contains("snap/db: bbolt: page"), "{error}");
+    assert_refused(&config, "snap/db: bbolt: page");
     // It is as it was once the page is.
     std::fs::write(&db, &bytes).unwrap();
     assert_eq!(boot_revision(&config), 199);
@@ -185,16 +190,13 @@ fn boot_imports_the_database_and_each_change_of_it() {
     // Revisions 9 to 11 are missing: no state of an etcd.
     let db = dir.path().join("member/snap/db");
     write_database(dir.path(), 12..14, 8);
-    let error = boot(&config, &Nobody).err().unwrap();
-    assert!(error.contains("hole: revision 12"), "{error}");
+    assert_refused(&config, "hole: revision 12");
     std::fs::write(&db, [7; 20_000]).unwrap();
-    let error = boot(&config, &Nobody).err().unwrap();
-    assert!(error.contains("snap/db: bbolt: no valid meta page"), "{error}");
+    assert_refused(&config, "snap/db: bbolt: no valid meta page");
     write_database(dir.path(), 2..6, 10);
     assert_eq!(boot_revision(&config), 5);
     std::fs::remove_dir_all(dir.path().join("member/wal")).unwrap();
-    let error = boot(&config, &Nobody).err().unwrap();
-    assert!(error.contains("has no log beside it"), "{error}");
+    assert_refused(&config, "has no log beside it");
 }
 
 /// What `etcdutl snapshot restore` leaves for a member alone: a log of its own, a snapshot that it
@@ -225,11 +227,7 @@ fn boot_refuses_the_log_of_before_a_restore() {
     let apart = config(&data, &[&format!("--wal-dir={}", log.display())]);
     assert_eq!(boot_revision(&apart), 1);
     restore(&without);
-    let refused = || {
-        let error = boot(&apart, &Nobody).err().unwrap();
-        assert!(error.contains("does not belong to"), "{error}");
-        error
-    };
+    let refused = || assert_refused(&apart, "does not belong to");
     assert!(refused().contains("put the files of"));
     std::fs::rename(data.join("member/wal"), dir.path().join("aside")).unwrap();
     assert!(refused().contains("restore again with --wal-dir"));
@@ -239,8 +237,7 @@ fn boot_refuses_the_log_of_before_a_restore() {
     refused();
     // What the error says helps. A copy that is left behind is none of another history.
     std::fs::remove_dir_all(&log).unwrap();
-    let error = boot(&apart, &Nobody).err().unwrap();
-    assert!(error.contains("move that there, or leave out --wal-dir"), "{error}");
+    assert_refused(&apart, "move that there, or leave out --wal-dir");
     std::fs::create_dir(&log).unwrap();
     for file in std::fs::read_dir(data.join("member/wal")).unwrap() {
         let file = file.unwrap();

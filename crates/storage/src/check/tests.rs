@@ -2,16 +2,13 @@
 
 use super::*;
 use crate::import::{self, Trust};
+use crate::testing::{ID, batch, meta, open, revision_key};
 use crate::wal::Wal;
-use bytes::Bytes;
-use prost::Message as _;
-use rusd_bbolt::testing::{self, consistent_index};
-use rusd_mvcc::backend::{Backend as _, Batch, Op};
-use rusd_pb::raftpb::{Entry, HardState, SnapshotMetadata};
-use rusd_pb::{raftpb, snappb};
+use rusd_mvcc::backend::{Backend as _, Bucket, Op};
+use rusd_pb::raftpb::{Entry, HardState};
 use std::os::unix::fs::FileExt as _;
 
-const ID: Metadata = Metadata { node_id: 7, cluster_id: 9 };
+const SEGMENT: &str = "member/wal/0000000000000000-0000000000000000.wal";
 /// Where the log, the database file and the engine are.
 const LAST: u64 = 12;
 const DATABASE: u64 = 5;
@@ -22,46 +19,18 @@ const MEMBER: &str = r#"{"Root":{"Children":{"0":{"Path":"/0","Value":"","Childr
     "members":{"Path":"/0/members","Value":"","Children":{"2a":{"Value":"","Children":{
     "raftAttributes":{"Value":"{\"peerURLs\":[\"http://b:2\"]}"}}}}}}}}}}"#;
 
-#[derive(Default)]
-struct Findings {
-    findings: Vec<Finding>,
-    parts: Vec<String>,
-}
-
-impl Report for Findings {
+impl Report for Vec<Finding> {
     fn finding(&mut self, finding: Finding) {
-        self.findings.push(finding);
+        self.push(finding);
     }
 
-    fn progress(&mut self, part: &str, done: u64, total: u64) {
+    fn progress(&mut self, _: &str, done: u64, total: u64) {
         assert!(done <= total);
-        self.parts.push(part.to_owned());
     }
-}
-
-fn key(revision: u64) -> Vec<u8> {
-    [&revision.to_be_bytes()[..], b"_", &[0; 8]].concat()
 }
 
 fn value(revision: u64) -> Vec<u8> {
     format!("value of revision {revision}").into_bytes()
-}
-
-/// etcd's database file with a revision for each entry.
-fn write_database(path: &Path, index: u64, term: u64) {
-    let keys = (1..=index).map(|n| (key(n), value(n))).collect();
-    let meta = vec![consistent_index(index), (b"term".to_vec(), term.to_be_bytes().to_vec())];
-    let buckets = [("key", keys), ("lease", Vec::new()), ("meta", meta)];
-    std::fs::write(path, testing::file(3, &buckets)).unwrap();
-}
-
-fn batch(ops: Vec<Op>, index: u64) -> Batch {
-    let revision = index as i64;
-    Batch { ops, consistent_index: index, term: 2, revision, size_bytes: 0 }
-}
-
-fn row(bucket: rusd_mvcc::backend::Bucket, key: Vec<u8>, value: Option<Vec<u8>>) -> Op {
-    (bucket, key.into(), value.map(Bytes::from))
 }
 
 /// A member's directory.
@@ -80,8 +49,7 @@ impl Dir {
         let state = HardState { term: 2, vote: 7, commit: 10 };
         wal.save(Some(&state), &entries, true).unwrap();
         drop(wal);
-        write_database(&dir.at("member/snap/db"), DATABASE, 2);
-        dir.fill_engine(ENGINE, &[]);
+        dir.write_database(DATABASE, 2).fill_engine(ENGINE, &[]);
         dir
     }
 
@@ -89,27 +57,34 @@ impl Dir {
         self.0.path().join(name)
     }
 
+    /// etcd's database file with a revision for each entry.
+    fn write_database(&self, index: u64, term: u64) -> &Dir {
+        let keys = (1..=index).map(|n| (revision_key(n), value(n))).collect();
+        let buckets = [("key", keys), ("lease", Vec::new()), meta(index, term)];
+        std::fs::write(self.at("member/snap/db"), rusd_bbolt::testing::file(3, &buckets)).unwrap();
+        self
+    }
+
     /// Makes the engine from the database file and what came until entry `last`, and then `ops`.
     fn fill_engine(&self, last: u64, ops: &[Op]) {
         std::fs::remove_dir_all(self.at("member/fjall")).unwrap();
-        let on_fatal = Box::new(|reason: &str| panic!("{reason}"));
-        let engine = Engine::open(&self.at("member/fjall"), ID, on_fatal).unwrap().engine;
+        let engine = open(&self.at("member/fjall")).engine;
         let path = self.at("member/snap/db");
         import::import(&path, &File::open(&path).unwrap(), Trust::Unknown, &engine).unwrap();
         for n in DATABASE + 1..=last {
-            let key_row = row(rusd_mvcc::backend::Bucket::Key, key(n), Some(value(n)));
-            engine.submit(batch(vec![key_row], n));
+            let row = (Bucket::Key, revision_key(n).into(), Some(value(n).into()));
+            engine.submit(batch(n, vec![row]));
         }
-        engine.submit(batch(ops.to_vec(), last));
+        engine.submit(batch(last, ops.to_vec()));
         engine.close().unwrap();
     }
 
     fn check(&self) -> (Verdict, Vec<Finding>) {
-        let mut found = Findings::default();
+        let mut found = Vec::new();
         let verdict = check(self.0.path(), None, &mut found).unwrap();
-        let worst = found.findings.iter().map(|finding| finding.verdict).max();
+        let worst = found.iter().map(|finding| finding.verdict).max();
         assert_eq!(worst, Some(verdict));
-        (verdict, found.findings)
+        (verdict, found)
     }
 
     /// Checks that the verdict is this, because of this file for this reason.
@@ -122,19 +97,19 @@ impl Dir {
         assert!(found == verdict && named, "{file}, {text}: {found:?}, {findings:#?}");
     }
 
-    fn segment(&self) -> File {
-        let name = "member/wal/0000000000000000-0000000000000000.wal";
-        File::options().read(true).write(true).open(self.at(name)).unwrap()
+    fn overwrite(&self, name: &str, offset: u64, bytes: &[u8]) {
+        let file = files::read_write().create(true).open(self.at(name)).unwrap();
+        file.write_all_at(bytes, offset).unwrap();
     }
 
-    fn write_snap(&self, index: u64, term: u64, tree: &str) -> PathBuf {
-        let metadata = SnapshotMetadata { index, term, ..SnapshotMetadata::default() };
-        let data = Bytes::copy_from_slice(tree.as_bytes());
-        let data = raftpb::Snapshot { data, metadata: Some(metadata) }.encode_to_vec();
-        let snap = snappb::Snapshot { crc: crc32c::crc32c(&data), data: data.into() };
-        let path = self.at(&format!("member/snap/{term:016x}-{index:016x}.snap"));
-        std::fs::write(&path, snap.encode_to_vec()).unwrap();
-        path
+    /// The offset after the WAL's last record.
+    fn wal_end(&self) -> u64 {
+        inspect(&self.at("member/wal"), &mut |_, _| {}).unwrap().end.1
+    }
+
+    fn write_snap(&self, index: u64, term: u64, tree: &str) {
+        let (conf_state, tree) = (ConfState::default(), tree.to_owned().into());
+        snap::save(&self.at("member/snap"), &Snap { index, term, conf_state, tree }).unwrap();
     }
 }
 
@@ -142,7 +117,7 @@ impl Dir {
 fn a_sound_directory_is_sound() {
     let dir = Dir::new();
     let (verdict, findings) = dir.check();
-    assert_eq!(verdict, Verdict::Sound, "{findings:#?}");
+    assert_eq!(verdict, Sound, "{findings:#?}");
     let texts: Vec<&str> = findings.iter().map(|finding| &finding.text[..]).collect();
     assert!(texts[0].starts_with("1 segments, entries 1 to 12, commit index 10, member 7"));
     assert!(texts[1].contains("up to entry 5 and revision 5"), "{texts:?}");
@@ -150,136 +125,77 @@ fn a_sound_directory_is_sound() {
     assert!(texts[3].starts_with("9 rows compared"), "{texts:?}");
     // A snapshot that the log does not have is passed over.
     dir.write_snap(4, 2, EMPTY);
-    dir.assert(Verdict::Sound, ".snap", "the log does not have it");
+    dir.assert(Sound, ".snap", "the log does not have it");
     // Without an engine, as an etcd leaves it.
     std::fs::remove_dir_all(dir.at("member/fjall")).unwrap();
-    dir.assert(Verdict::Sound, "member/fjall", "the next start makes it");
+    dir.assert(Sound, "member/fjall", "the next start makes it");
     // Without a database file, as a rusd may leave it.
     std::fs::remove_file(dir.at("member/snap/db")).unwrap();
-    assert_eq!(dir.check().0, Verdict::Sound);
+    assert_eq!(dir.check().0, Sound);
 }
 
 #[test]
 fn what_both_have_at_the_same_entry_is_the_same() {
-    use rusd_mvcc::backend::Bucket::Lease;
     let dir = Dir::new();
-    let lease = [row(Lease, vec![7; 8], Some(vec![1]))];
+    let lease = [(Bucket::Lease, vec![7; 8].into(), Some(vec![1].into()))];
     dir.fill_engine(ENGINE, &lease);
-    dir.assert(Verdict::Sound, "member/fjall", "rows compared");
+    dir.assert(Sound, "member/fjall", "rows compared");
     dir.fill_engine(DATABASE, &[]);
-    dir.assert(Verdict::Sound, "member/fjall", "rows compared");
+    dir.assert(Sound, "member/fjall", "rows compared");
     // Without the file the log has all of it, and the engine has not.
     std::fs::rename(dir.at("member/snap/db"), dir.at("db")).unwrap();
-    dir.assert(Verdict::Repairable, "member/fjall", "which is gone");
+    dir.assert(Repairable, "member/fjall", "which is gone");
 }
 
 #[test]
 fn damage_is_told_with_file_and_reason() {
-    type Harm = Box<dyn Fn(&Dir)>;
-    let flip =
-        |at: u64| -> Harm { Box::new(move |dir| dir.segment().write_all_at(&[0xff], at).unwrap()) };
-    let database = |index, term| -> Harm {
-        Box::new(move |dir| {
-            write_database(&dir.at("member/snap/db"), index, term);
-            dir.fill_engine(ENGINE, &[]);
-        })
-    };
-    let garbage = |name: &'static str, at: u64| -> Harm {
-        Box::new(move |dir| {
-            let file = File::options().write(true).open(dir.at(name)).unwrap();
-            file.write_all_at(&[0xff; 64], at).unwrap();
-        })
-    };
-    use Verdict::{Damaged, Repairable};
-    let end = |dir: &Dir| inspect(&dir.at("member/wal"), &mut |_, _| {}).unwrap().end.1;
-    let cases: Vec<(Harm, Verdict, &str, &str)> = vec![
-        (flip(3_000), Damaged, ".wal", ": crc mismatch"),
-        (
-            Box::new(move |dir| {
-                // The last record's end never reached the disk.
-                let file = dir.segment();
-                let zeros = vec![0; 2_000];
-                file.write_all_at(&zeros, end(dir) / 512 * 512).unwrap();
-            }),
-            Repairable,
-            ".wal",
-            "in a write that never finished",
-        ),
-        (
-            Box::new(move |dir| dir.segment().write_all_at(b"left", end(dir) + 600).unwrap()),
-            Repairable,
-            ".wal",
-            "has bytes behind its end",
-        ),
-        (
-            Box::new(|dir| std::fs::remove_dir_all(dir.at("member/wal")).unwrap()),
-            Damaged,
-            "member/wal",
-            "no log",
-        ),
-        (garbage("member/snap/db", 4096 * 3), Damaged, "snap/db", "bbolt: page 3"),
-        (database(LAST + 1, 2), Damaged, "member", "does not list member 7"),
-        (database(DATABASE, 1), Damaged, "snap/db", "entry 5 in term 1, the log's is another"),
-        (
-            Box::new(|dir| write_database(&dir.at("member/snap/db"), DATABASE, 2)),
-            Repairable,
-            "member/fjall",
-            "from another state of the database file",
-        ),
-        (
-            Box::new(|dir| std::fs::write(dir.at("member/fjall/DAMAGED"), "it was").unwrap()),
-            Repairable,
-            "member/fjall",
-            "the next start makes it again",
-        ),
-        (
-            Box::new(|dir| {
-                let path = dir.write_snap(4, 2, EMPTY);
-                std::fs::write(path, b"nothing").unwrap();
-            }),
-            Repairable,
-            ".snap",
-            "",
-        ),
-        (Box::new(|dir| drop(dir.write_snap(4, 2, "{\"Root\""))), Repairable, ".snap", "EOF"),
-        (
-            Box::new(|dir| drop(dir.write_snap(4, 2, MEMBER))),
-            Repairable,
-            ".snap",
-            "members 2a, its",
-        ),
-        (
-            Box::new(|dir| {
-                // The log has it, so a start would take it.
-                let (mut wal, _) = Wal::open(&dir.at("member/wal")).unwrap();
-                wal.save_snapshot(4, 2, &ConfState::default()).unwrap();
-                dir.write_snap(4, 2, &MEMBER.replace("raftAttributes", "other"));
-            }),
-            Damaged,
-            ".snap",
-            "has no URLs",
-        ),
-        (
-            Box::new(|dir| drop(dir.write_snap(4, 1, EMPTY))),
-            Damaged,
-            ".snap",
-            "entry 4 in term 1, the log's is another",
-        ),
-    ];
-    for (harm, verdict, file, text) in cases {
+    let after = |harm: fn(&Dir), verdict, file, text| {
         let dir = Dir::new();
         harm(&dir);
         dir.assert(verdict, file, text);
         // Looking changed nothing.
         dir.assert(verdict, file, text);
-    }
+    };
+    after(|dir| dir.overwrite(SEGMENT, 3_000, &[0xff]), Damaged, ".wal", ": crc mismatch");
+    // The last record's end never reached the disk.
+    let torn = |dir: &Dir| dir.overwrite(SEGMENT, dir.wal_end() / 512 * 512, &[0; 2_000]);
+    after(torn, Repairable, ".wal", "in a write that never finished");
+    let dirty = |dir: &Dir| dir.overwrite(SEGMENT, dir.wal_end() + 600, b"left");
+    after(dirty, Repairable, ".wal", "has bytes behind its end");
+    let no_wal = |dir: &Dir| std::fs::remove_dir_all(dir.at("member/wal")).unwrap();
+    after(no_wal, Damaged, "member/wal", "no log");
+
+    let bad_page = |dir: &Dir| dir.overwrite("member/snap/db", 4096 * 3, &[0xff; 64]);
+    after(bad_page, Damaged, "snap/db", "bbolt: page 3");
+    let ahead = |dir: &Dir| dir.write_database(LAST + 1, 2).fill_engine(ENGINE, &[]);
+    after(ahead, Damaged, "member", "does not list member 7");
+    let other_term = |dir: &Dir| dir.write_database(DATABASE, 1).fill_engine(ENGINE, &[]);
+    after(other_term, Damaged, "snap/db", "entry 5 in term 1, the log's is another");
+    let rewritten = |dir: &Dir| _ = dir.write_database(DATABASE, 2);
+    after(rewritten, Repairable, "member/fjall", "from another state of the database file");
+    let marked = |dir: &Dir| dir.overwrite("member/fjall/DAMAGED", 0, b"it was");
+    after(marked, Repairable, "member/fjall", "the next start makes it again");
+
+    const SNAP: &str = "member/snap/0000000000000002-0000000000000004.snap";
+    after(|dir| dir.overwrite(SNAP, 0, b"nothing"), Repairable, ".snap", "");
+    after(|dir| dir.write_snap(4, 2, "{\"Root\""), Repairable, ".snap", "EOF");
+    after(|dir| dir.write_snap(4, 2, MEMBER), Repairable, ".snap", "members 2a, its");
+    let recorded = |dir: &Dir| {
+        // The log has it, so a start would take it.
+        let (mut wal, _) = Wal::open(&dir.at("member/wal")).unwrap();
+        wal.save_snapshot(4, 2, &ConfState::default()).unwrap();
+        dir.write_snap(4, 2, &MEMBER.replace("raftAttributes", "other"));
+    };
+    after(recorded, Damaged, ".snap", "has no URLs");
+    let other_term = |dir: &Dir| dir.write_snap(4, 1, EMPTY);
+    after(other_term, Damaged, ".snap", "entry 4 in term 1, the log's is another");
 }
 
 #[test]
 fn who_uses_the_directory_is_not_disturbed() {
     let dir = Dir::new();
     let locked = |dir: &Dir| {
-        let error = check(dir.0.path(), None, &mut Findings::default()).unwrap_err();
+        let error = check(dir.0.path(), None, &mut Vec::new()).unwrap_err();
         matches!(error, CheckError::Locked(_))
     };
     let held = Wal::open(&dir.at("member/wal")).unwrap();
@@ -290,7 +206,7 @@ fn who_uses_the_directory_is_not_disturbed() {
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared).unwrap();
         assert!(locked(&dir), "{name}");
     }
-    assert_eq!(dir.check().0, Verdict::Sound);
+    assert_eq!(dir.check().0, Sound);
     let held = Engine::inspect(&dir.at("member/fjall"), ID).unwrap().unwrap();
     assert!(locked(&dir));
     drop(held);

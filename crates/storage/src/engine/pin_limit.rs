@@ -94,15 +94,10 @@ pub(super) fn meter(view: &View) -> PinMeter {
 mod tests {
     use super::*;
     use crate::engine::Engine;
-    use crate::wal::Metadata;
+    use crate::testing::new_engine;
     use rusd_mvcc::backend::{Backend as _, Batch, Bucket, RowReader as _};
 
     const MIB: u64 = 1 << 20;
-
-    fn open(dir: &std::path::Path) -> Engine {
-        let id = Metadata { node_id: 7, cluster_id: 9 };
-        Engine::open(dir, id, Box::new(|reason| panic!("{reason}"))).unwrap().engine
-    }
 
     fn write_one_mib(engine: &Engine) {
         let index = engine.position().0 + 1;
@@ -122,8 +117,7 @@ mod tests {
 
     #[test]
     fn oldest_view_exceeds_the_limit_first() {
-        let dir = tempfile::tempdir().unwrap();
-        let engine = open(dir.path());
+        let (_tmp, engine) = new_engine();
         engine.set_quota(40 * MIB);
         let oldest = engine.view().unwrap().pin_meter();
         (0..10).for_each(|_| write_one_mib(&engine));
@@ -136,8 +130,7 @@ mod tests {
 
     #[test]
     fn memtables_pinned_by_many_views_are_bounded() {
-        let dir = tempfile::tempdir().unwrap();
-        let engine = open(dir.path());
+        let (_tmp, engine) = new_engine();
         engine.set_memtables_max(2 << 20);
         let mut views = Vec::new();
         for _ in 0..5 {

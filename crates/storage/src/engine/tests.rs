@@ -7,15 +7,15 @@ mod saved;
 use super::write::{OVERLAPPING_TABLES_MAX, Sealed, ingest};
 use super::*;
 use crate::checkpoint::{Checkpoint, Way};
+use crate::testing::{ID, new_engine, open};
 use crate::wal::Metadata;
 use fjall::AbstractTree as _;
 use rusd_bbolt::Pins;
 use rusd_testkit::TestRng;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-const ID: Metadata = Metadata { node_id: 7, cluster_id: 9 };
 /// How long fjall may take to do what it does in the background.
 const PATIENCE: Duration = Duration::from_secs(30);
 type Model = BTreeMap<(Bucket, Vec<u8>), Vec<u8>>;
@@ -25,22 +25,16 @@ fn bytes(dice: &mut TestRng, count: usize) -> Vec<u8> {
     (0..count).map(|_| dice.below(256) as u8).collect()
 }
 
-fn open(dir: &Path) -> Opened {
-    Engine::open(dir, ID, Box::new(|reason| panic!("{reason}"))).unwrap()
-}
-
 fn rows(engine: &Engine) -> Model {
     let mut rows = Model::new();
     for bucket in [Bucket::Key, Bucket::Lease] {
-        let mut last: Option<Vec<u8>> = None;
-        engine
-            .scan(bucket, b"", None, &mut |key, value| {
-                assert!(last.as_deref().is_none_or(|last| last < key));
-                last = Some(key.to_vec());
-                rows.insert((bucket, key.to_vec()), value.to_vec());
-                ControlFlow::Continue(())
-            })
-            .unwrap();
+        let mut visit = |key: &[u8], value: &Bytes| {
+            let row = (bucket, key.to_vec());
+            assert!(rows.last_key_value().is_none_or(|(last, _)| *last < row));
+            rows.insert(row, value.to_vec());
+            ControlFlow::Continue(())
+        };
+        engine.scan(bucket, b"", None, &mut visit).unwrap();
     }
     rows
 }
@@ -167,8 +161,7 @@ fn reads_its_writes_and_reopens() {
 
 #[test]
 fn many_revisions_at_once_are_what_they_are_one_by_one_also_from_a_file_that_is_not_in_memory() {
-    let tmp = tempfile::tempdir().unwrap();
-    let engine = open(&tmp.path().join("fjall")).engine;
+    let (tmp, engine) = new_engine();
     let (mut model, mut checkpoint) = (Model::new(), Checkpoint::none(tmp.path()));
     for i in 1..=1_000 {
         engine.submit(batch(i, compacted(i, 3_000)));
@@ -187,8 +180,7 @@ fn many_revisions_at_once_are_what_they_are_one_by_one_also_from_a_file_that_is_
 
 #[test]
 fn ranges_and_breaks() {
-    let tmp = tempfile::tempdir().unwrap();
-    let engine = open(&tmp.path().join("fjall")).engine;
+    let (_tmp, engine) = new_engine();
     let key = |i: u8| vec![i];
     engine.submit(batch(1, leases((0..100).map(|i| (key(i * 2), Some(vec![1]))))));
     engine.flush().unwrap();
@@ -208,8 +200,7 @@ fn ranges_and_breaks() {
 #[test]
 fn a_scan_sees_one_moment_while_rows_move() {
     const ROWS: u64 = 40;
-    let tmp = tempfile::tempdir().unwrap();
-    let engine = open(&tmp.path().join("fjall")).engine;
+    let (_tmp, engine) = new_engine();
     let write = |i: u64| {
         // Also a row that is only there in every other batch.
         let mut ops: Vec<_> =
@@ -248,8 +239,7 @@ fn a_scan_sees_one_moment_while_rows_move() {
 
 #[test]
 fn the_memtables_are_bounded() {
-    let tmp = tempfile::tempdir().unwrap();
-    let engine = open(&tmp.path().join("fjall")).engine;
+    let (_tmp, engine) = new_engine();
     let value = vec![5u8; 3 * 1024 * 1024];
     for i in 1..=40 {
         engine.submit(batch(i, leases([(i.to_be_bytes().to_vec(), Some(value.clone()))])));
@@ -273,9 +263,8 @@ fn a_stop_between_tables_leaves_the_state_before_or_the_one_after() {
     const BEFORE: u64 = 100;
     const AFTER: u64 = 160;
     for done in 0..=2 {
-        let tmp = tempfile::tempdir().unwrap();
+        let (tmp, engine) = new_engine();
         let dir = tmp.path().join("fjall");
-        let engine = open(&dir).engine;
         let mut model = Model::new();
         let mut models = Vec::new();
         for (first, last) in [(1, BEFORE), (BEFORE + 1, AFTER)] {
@@ -309,23 +298,17 @@ fn a_stop_between_tables_leaves_the_state_before_or_the_one_after() {
     }
 }
 
-fn files(dir: &Path, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(dir).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            files(&path, found);
-        } else {
-            found.push(path);
-        }
-    }
+/// The files below a directory, in order.
+fn files(dir: &Path) -> BTreeSet<PathBuf> {
+    let paths = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    paths.flat_map(|path| if path.is_dir() { files(&path) } else { [path].into() }).collect()
 }
 
 #[test]
 fn damage_never_gives_short_data_with_a_high_position() {
     const BATCHES: u64 = 700;
-    let tmp = tempfile::tempdir().unwrap();
+    let (tmp, engine) = new_engine();
     let dir = tmp.path().join("fjall");
-    let engine = open(&dir).engine;
     let mut models = vec![Model::new()];
     for i in 1..=BATCHES {
         let ops = history(i, 3000);
@@ -340,9 +323,7 @@ fn damage_never_gives_short_data_with_a_high_position() {
     }
     engine.close().unwrap();
     drop(engine);
-    let mut all = Vec::new();
-    files(&dir, &mut all);
-    all.sort();
+    let all = files(&dir);
     let kinds: Vec<String> =
         all.iter().map(|f| f.strip_prefix(&dir).unwrap().display().to_string()).collect();
     assert!(kinds.iter().any(|k| k.contains("tables/")), "{kinds:?}");
@@ -366,7 +347,7 @@ fn damage_never_gives_short_data_with_a_high_position() {
         std::fs::OpenOptions::new().write(true).open(&path).unwrap().set_len(size as u64).unwrap();
     };
     let mut dice = TestRng::new(4711);
-    let mut outcomes: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut rebuilt = 0;
     for (name, whole, size) in &all {
         let flips = if name.extension().is_some_and(|e| e == "jnl") { 15 } else { 1 };
         for case in std::iter::repeat_n(0, flips).chain(4..9) {
@@ -394,28 +375,16 @@ fn damage_never_gives_short_data_with_a_high_position() {
             let what = format!("{} case {case} at {at}", name.display());
             let opened = open(&target);
             let position = opened.engine.position().0;
-            match &opened.kind {
-                OpenKind::Existing => {
-                    assert!(position <= BATCHES, "{what}");
-                    assert!(
-                        rows(&opened.engine) == models[position as usize],
-                        "{what}: {position}"
-                    );
-                    *outcomes
-                        .entry(if position == BATCHES { "whole" } else { "prefix" })
-                        .or_default() += 1;
-                }
-                OpenKind::Rebuilt(_) => {
-                    assert_eq!(position, 0);
-                    assert!(rows(&opened.engine).is_empty());
-                    *outcomes.entry("rebuilt").or_default() += 1;
-                }
-                OpenKind::Fresh => panic!("{what}: taken for new"),
+            assert_ne!(opened.kind, OpenKind::Fresh, "{what}");
+            if opened.kind != OpenKind::Existing {
+                assert_eq!(position, 0, "{what}");
+                rebuilt += 1;
             }
+            assert!(position <= BATCHES, "{what}");
+            assert!(rows(&opened.engine) == models[position as usize], "{what}: {position}");
         }
     }
-    println!("{kinds:?} {outcomes:?}");
-    assert!(outcomes.contains_key("rebuilt"), "{outcomes:?}");
+    assert!(rebuilt > 0);
 }
 
 /// With 256 that overlap fjall would not open its list of them.
@@ -444,8 +413,7 @@ fn tables_are_few_however_often_they_are_written() {
 /// Tables that the last level covers go at once, and whoever reads them still does.
 #[test]
 fn tables_give_up_what_the_last_level_has() {
-    let tmp = tempfile::tempdir().unwrap();
-    let engine = open(&tmp.path().join("fjall")).engine;
+    let (tmp, engine) = new_engine();
     let mut checkpoint = Checkpoint::none(tmp.path());
     let mut model = Model::new();
     let mut views = Vec::new();

@@ -2,11 +2,11 @@
 
 use super::record::{CRC, ENTRY, METADATA, SNAPSHOT, STATE, put_entry, put_record};
 use super::*;
+use crate::testing::ID;
 use rusd_testkit::TestRng;
 use rusd_testkit::fuzz::{mutate, rounds};
 
 const SEGMENT_BYTES: u64 = 32 << 10;
-const ID: Metadata = Metadata { node_id: 7, cluster_id: 9 };
 
 type Records = Vec<(i64, Vec<u8>)>;
 

@@ -3,8 +3,8 @@
 use super::*;
 use bytes::Bytes;
 use rusd_pb::raftpb::ConfState;
+use std::ffi::OsString;
 use std::fs::OpenOptions;
-use std::path::Path;
 
 const SMALL: u64 = 4096;
 const META: Metadata = Metadata { node_id: 0x1234, cluster_id: u64::MAX - 7 };
@@ -26,11 +26,12 @@ fn reopen(wal: Wal, dir: &Path) -> (Wal, Replay) {
     open_sized(dir, SMALL).unwrap()
 }
 
-/// A new log of small segments, and where it is.
-fn small() -> (tempfile::TempDir, PathBuf, Wal) {
+/// A new log, and where it is.
+fn sized(segment_bytes: u64) -> (tempfile::TempDir, PathBuf, Wal) {
     let tmp = tempfile::tempdir().unwrap();
     let dir = tmp.path().join("wal");
-    let wal = Wal::create_sized(&dir, META, SMALL).unwrap();
+    assert!(!Wal::exists(&dir));
+    let wal = Wal::create_sized(&dir, META, segment_bytes).unwrap();
     (tmp, dir, wal)
 }
 
@@ -43,44 +44,31 @@ fn state(term: u64, commit: u64) -> HardState {
     HardState { term, vote: 3, commit }
 }
 
-fn names(dir: &Path) -> Vec<String> {
-    let mut names: Vec<String> = std::fs::read_dir(dir)
-        .unwrap()
-        .map(|e| e.unwrap().file_name().into_string().unwrap())
-        .filter(|n| n.ends_with(".wal"))
-        .collect();
+fn names(dir: &Path) -> Vec<OsString> {
+    let names = std::fs::read_dir(dir).unwrap().map(|e| e.unwrap().file_name());
+    let mut names: Vec<OsString> = names.filter(|name| is_segment(name)).collect();
     names.sort();
     names
 }
 
 #[test]
 fn round_trip_reopen_and_cut() {
-    let tmp = tempfile::tempdir().unwrap();
-    let dir = tmp.path().join("wal");
-    assert!(!Wal::exists(&dir));
-    let mut wal = Wal::create_sized(&dir, META, SMALL).unwrap();
+    let (_tmp, dir, mut wal) = sized(SMALL);
     assert!(Wal::exists(&dir));
     assert!(matches!(Wal::create(&dir, META), Err(WalError::Exists(_))));
     assert!(matches!(Wal::open(&dir), Err(WalError::Locked(_))));
     let mut model = Vec::new();
     for i in 1..=200u64 {
         let e = entry(i, 1 + i / 60, (i as usize * 13) % 300);
-        wal.save(
-            (i % 3 == 0).then(|| state(1 + i / 60, i - 2)).as_ref(),
-            std::slice::from_ref(&e),
-            i % 2 == 0,
-        )
-        .unwrap();
+        let state = (i % 3 == 0).then(|| state(1 + i / 60, i - 2));
+        wal.save(state.as_ref(), std::slice::from_ref(&e), i % 2 == 0).unwrap();
         model.push(e);
         if i % 41 == 0 {
             let replay;
             (wal, replay) = reopen(wal, &dir);
             assert_eq!(replay.log.last_index, i);
             assert_eq!(replay.metadata, META);
-            assert_eq!(
-                replay.log.tail.first().map(|e| e.index),
-                Some(replay.log.hard_state.commit + 1)
-            );
+            assert_eq!(replay.log.tail[0].index, replay.log.hard_state.commit + 1);
             assert_eq!(replay.repaired_at, None);
         }
     }
@@ -89,17 +77,9 @@ fn round_trip_reopen_and_cut() {
     assert_eq!(reader.bounds(), (1, 200));
     assert_eq!(reader.entries(1, 201, u64::MAX).unwrap(), model);
     assert_eq!(reader.entries(57, 58, 0).unwrap(), model[56..57]);
-    assert_eq!(reader.entries(100, 201, 1000).unwrap(), {
-        let mut bytes = 0;
-        let take = model[99..]
-            .iter()
-            .take_while(|e| {
-                bytes += e.data.len();
-                bytes <= 1000
-            })
-            .count();
-        model[99..99 + take].to_vec()
-    });
+    let bytes = |end: usize| model[99..end].iter().map(|e| e.data.len()).sum::<usize>();
+    let end = (100..200).rfind(|end| bytes(*end) <= 1000).unwrap();
+    assert_eq!(reader.entries(100, 201, 1000).unwrap(), model[99..end]);
     assert!(matches!(reader.entries(0, 5, 1), Err(WalError::OutOfRange { .. })));
     assert!(matches!(reader.entries(5, 202, 1), Err(WalError::OutOfRange { .. })));
     let mut seen = Vec::new();
@@ -121,7 +101,7 @@ fn round_trip_reopen_and_cut() {
 
 #[test]
 fn later_entries_replace_earlier_ones() {
-    let (_tmp, dir, mut wal) = small();
+    let (_tmp, dir, mut wal) = sized(SMALL);
     let mut model: Vec<Entry> = Vec::new();
     let mut from = 1u64;
     for round in 0..40u64 {
@@ -139,12 +119,8 @@ fn later_entries_replace_earlier_ones() {
     ));
     let (wal, replay) = reopen(wal, &dir);
     assert_eq!(replay.log.tail, model);
-    let mut runs: Vec<(u64, u64)> = Vec::new();
-    for e in &model {
-        if runs.last().is_none_or(|r| r.1 != e.term) {
-            runs.push((e.index, e.term));
-        }
-    }
+    let mut runs: Vec<(u64, u64)> = model.iter().map(|e| (e.index, e.term)).collect();
+    runs.dedup_by_key(|(_, term)| *term);
     assert_eq!(replay.log.term_runs, runs);
     for lo in 1..=model.len() as u64 {
         let got = wal.reader().entries(lo, model.len() as u64 + 1, u64::MAX).unwrap();
@@ -153,21 +129,19 @@ fn later_entries_replace_earlier_ones() {
 }
 
 /// A log of `count` entries in one segment; the offsets where records end.
-fn written(dir: &Path, count: u64, size: usize) -> (Vec<u64>, PathBuf) {
-    let mut wal = Wal::create(dir, META).unwrap();
+fn written(count: u64, size: usize) -> (tempfile::TempDir, PathBuf, Vec<u64>, PathBuf) {
+    let (tmp, dir, mut wal) = sized(SEGMENT_BYTES);
     let mut ends = vec![wal.offset];
     for i in 1..=count {
         wal.save(None, &[entry(i, 1, size)], false).unwrap();
         ends.push(wal.offset);
     }
-    (ends, wal.tail.path.clone())
+    (tmp, dir, ends, wal.tail.path.clone())
 }
 
 #[test]
 fn torn_tail_at_every_byte() {
-    let tmp = tempfile::tempdir().unwrap();
-    let dir = tmp.path().join("wal");
-    let (ends, path) = written(&dir, 3, 900);
+    let (_tmp, dir, ends, path) = written(3, 900);
     let whole = std::fs::read(&path).unwrap()[..ends[3] as usize].to_vec();
     for cut in ends[2]..ends[3] {
         // The file ends there: always repaired.
@@ -204,9 +178,7 @@ fn torn_tail_at_every_byte() {
 /// Blocks that hold zeros are written in place, and so in any order.
 #[test]
 fn any_sectors_of_a_write_that_never_finished_may_be_missing() {
-    let tmp = tempfile::tempdir().unwrap();
-    let dir = tmp.path().join("wal");
-    let (ends, path) = written(&dir, 5, 700);
+    let (_tmp, dir, ends, path) = written(5, 700);
     let (synced, end) = (ends[1] as usize, ends[5] as usize);
     let whole = std::fs::read(&path).unwrap()[..end + 4096].to_vec();
     let sectors: Vec<usize> = (synced / 512 * 512..end).step_by(512).collect();
@@ -224,9 +196,8 @@ fn any_sectors_of_a_write_that_never_finished_may_be_missing() {
 
 #[test]
 fn zeros_ahead_of_small_syncs_touch_no_record_and_make_no_segment_longer() {
-    let tmp = tempfile::tempdir().unwrap();
-    let (dir, segment_bytes) = (tmp.path().join("wal"), 300_000);
-    let mut wal = Wal::create_sized(&dir, META, segment_bytes).unwrap();
+    let segment_bytes = 300_000;
+    let (_tmp, dir, mut wal) = sized(segment_bytes);
     let sizes = [10, 4_000, 3_000, 50_000, 9_000].into_iter().cycle();
     let entries: Vec<Entry> = (1..=90).zip(sizes).map(|(i, size)| entry(i, 1, size)).collect();
     for entry in &entries {
@@ -243,9 +214,7 @@ fn zeros_ahead_of_small_syncs_touch_no_record_and_make_no_segment_longer() {
 
 #[test]
 fn a_flipped_byte_is_damage_and_is_named() {
-    let tmp = tempfile::tempdir().unwrap();
-    let dir = tmp.path().join("wal");
-    let (ends, path) = written(&dir, 5, 150);
+    let (_tmp, dir, ends, path) = written(5, 150);
     let whole = std::fs::read(&path).unwrap();
     for at in 0..ends[4] as usize {
         for mask in [0x01u8, 0x80, 0xff] {
@@ -268,9 +237,7 @@ fn a_flipped_byte_is_damage_and_is_named() {
 
 #[test]
 fn a_length_that_was_wiped_is_no_end() {
-    let tmp = tempfile::tempdir().unwrap();
-    let dir = tmp.path().join("wal");
-    let (ends, path) = written(&dir, 5, 150);
+    let (_tmp, dir, ends, path) = written(5, 150);
     let whole = std::fs::read(&path).unwrap();
     for begin in &ends[..5] {
         let at = *begin as usize;
@@ -285,7 +252,7 @@ fn a_length_that_was_wiped_is_no_end() {
 
 #[test]
 fn damage_in_an_earlier_segment_is_never_repaired() {
-    let (_tmp, dir, mut wal) = small();
+    let (_tmp, dir, mut wal) = sized(SMALL);
     for i in 1..=100 {
         wal.save(Some(&state(1, i)), &[entry(i, 1, 200)], false).unwrap();
     }
@@ -305,9 +272,7 @@ fn damage_in_an_earlier_segment_is_never_repaired() {
 
 #[test]
 fn everything_behind_the_tail_is_zero() {
-    let tmp = tempfile::tempdir().unwrap();
-    let dir = tmp.path().join("wal");
-    let (ends, path) = written(&dir, 3, 100);
+    let (_tmp, dir, ends, path) = written(3, 100);
     let mut bytes = std::fs::read(&path).unwrap();
     assert_eq!(bytes.len() as u64, SEGMENT_BYTES);
     // A zero frame, and behind it what is left of a write that never finished.
@@ -350,7 +315,7 @@ fn other_files_beside_the_log_stay() {
 
 #[test]
 fn a_failed_write_is_the_last_one() {
-    let (_tmp, _, mut wal) = small();
+    let (_tmp, _, mut wal) = sized(SMALL);
     wal.save(None, &[entry(1, 1, 10)], true).unwrap();
     let good = wal.tail.clone();
     // A descriptor that cannot be written to.
@@ -366,9 +331,7 @@ fn a_failed_write_is_the_last_one() {
 #[test]
 fn wal_without_fsync_asks_nothing_of_the_disk() {
     for no_fsync in [false, true] {
-        let home = tempfile::tempdir().unwrap();
-        let dir = home.path().join("wal");
-        let mut wal = Wal::create_sized(&dir, META, SMALL).unwrap();
+        let (_tmp, _, mut wal) = sized(SMALL);
         if no_fsync {
             wal.stop_syncing();
         }
@@ -382,7 +345,7 @@ fn wal_without_fsync_asks_nothing_of_the_disk() {
 
 #[test]
 fn released_segments_are_those_that_a_snapshot_covers() {
-    let (_tmp, dir, mut wal) = small();
+    let (_tmp, dir, mut wal) = sized(SMALL);
     let mut firsts = vec![0];
     for i in 1..=90u64 {
         wal.save(Some(&state(1, i)), &[entry(i, 1, 300)], true).unwrap();
@@ -424,7 +387,7 @@ fn released_segments_are_those_that_a_snapshot_covers() {
 
 #[test]
 fn a_snapshot_ahead_of_the_log_counts_once_it_is_committed() {
-    let (_tmp, dir, mut wal) = small();
+    let (_tmp, dir, mut wal) = sized(SMALL);
     wal.save(Some(&state(1, 3)), &[entry(1, 1, 5), entry(2, 1, 5), entry(3, 1, 5)], true).unwrap();
     wal.save_snapshot(100, 2, &ConfState::default()).unwrap();
     let (mut wal, replay) = reopen(wal, &dir);
@@ -441,7 +404,7 @@ fn a_snapshot_ahead_of_the_log_counts_once_it_is_committed() {
 #[test]
 fn a_commit_index_that_came_before_its_entries_does_not_count() {
     for snapshot in [None, Some(100)] {
-        let (_tmp, dir, mut wal) = small();
+        let (_tmp, dir, mut wal) = sized(SMALL);
         wal.save(Some(&state(1, 2)), &[entry(1, 1, 5), entry(2, 1, 5), entry(3, 1, 5)], true)
             .unwrap();
         wal.save(Some(&state(2, 100)), &[], true).unwrap();
@@ -460,7 +423,7 @@ fn a_commit_index_that_came_before_its_entries_does_not_count() {
 
 #[test]
 fn a_snapshot_that_contradicts_the_log_takes_its_place_once_it_is_committed() {
-    let (_tmp, dir, mut wal) = small();
+    let (_tmp, dir, mut wal) = sized(SMALL);
     let old: Vec<Entry> = (1..=9).map(|index| entry(index, 1, 5)).collect();
     wal.save(Some(&state(1, 3)), &old, true).unwrap();
     wal.install_snapshot(6, 3, &ConfState::default()).unwrap();
@@ -483,7 +446,7 @@ fn a_snapshot_that_contradicts_the_log_takes_its_place_once_it_is_committed() {
 
 #[test]
 fn a_snapshot_that_the_log_leads_up_to_leaves_it() {
-    let (_tmp, dir, mut wal) = small();
+    let (_tmp, dir, mut wal) = sized(SMALL);
     wal.save(Some(&state(1, 1)), &[entry(1, 1, 5), entry(2, 1, 5)], true).unwrap();
     // A stop came before its hard state, and then the entries themselves.
     wal.save_snapshot(4, 2, &ConfState::default()).unwrap();
@@ -496,7 +459,7 @@ fn a_snapshot_that_the_log_leads_up_to_leaves_it() {
 /// A log of several segments whose syncs are noted, with entries that were replaced and a vote at
 /// its end; and where each of its saves ended.
 fn promised() -> (tempfile::TempDir, PathBuf, Vec<(PathBuf, u64)>) {
-    let (tmp, dir, mut wal) = small();
+    let (tmp, dir, mut wal) = sized(SMALL);
     wal.begin_promising();
     let mut ends = Vec::new();
     for (index, term) in (1..=20).map(|index| (index, 2)).chain([(15, 3), (16, 3)]) {
@@ -537,7 +500,7 @@ fn entries_that_an_etcd_has_replaced_since_break_no_promise() {
 #[test]
 fn what_was_not_synced_was_not_promised() {
     for no_fsync in [false, true] {
-        let (_tmp, dir, mut wal) = small();
+        let (_tmp, dir, mut wal) = sized(SMALL);
         wal.begin_promising();
         let end = (wal.end().0.to_owned(), wal.end().1);
         if no_fsync {
@@ -552,7 +515,7 @@ fn what_was_not_synced_was_not_promised() {
 #[test]
 fn a_restored_log_is_not_held_to_the_promise_of_the_one_before() {
     let (_before, before, _) = promised();
-    let (_tmp, dir, mut wal) = small();
+    let (_tmp, dir, mut wal) = sized(SMALL);
     wal.save(Some(&state(1, 1)), &[entry(1, 1, 10)], true).unwrap();
     wal.save_snapshot(1, 1, &ConfState::default()).unwrap();
     std::fs::copy(sync_watermark::path(&before), sync_watermark::path(&dir)).unwrap();

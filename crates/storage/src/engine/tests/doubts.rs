@@ -7,8 +7,7 @@ use std::os::unix::fs::FileExt;
 #[test]
 fn tables_are_never_exchanged_for_older_ones() {
     const ROWS: u64 = 20;
-    let tmp = tempfile::tempdir().unwrap();
-    let engine = open(&tmp.path().join("fjall")).engine;
+    let (_tmp, engine) = new_engine();
     let shared = &*engine.shared;
     let last = revision(ROWS);
     std::thread::scope(|scope| {
@@ -50,9 +49,8 @@ fn a_merge_that_fails_is_not_passed_over() {
             break;
         }
         assert!(Instant::now() < until, "{index} flushes, and nothing was noticed");
-        let mut all = Vec::new();
-        files(&dir, &mut all);
-        for table in all.iter().filter(|file| file.parent().unwrap().ends_with("2/tables")) {
+        for table in files(&dir).iter().filter(|file| file.parent().unwrap().ends_with("2/tables"))
+        {
             // A merge may have removed it.
             let file = std::fs::OpenOptions::new().write(true).open(table);
             let _ = file.and_then(|file| file.write_all_at(&[0xff; 64], 8));
@@ -62,16 +60,10 @@ fn a_merge_that_fails_is_not_passed_over() {
     assert!(matches!(open(&dir).kind, OpenKind::Rebuilt(_)));
 }
 
-fn assert_rebuilt(dir: &Path, reason: &str) {
-    let kind = open(dir).kind;
-    assert!(matches!(&kind, OpenKind::Rebuilt(why) if why.contains(reason)), "{kind:?}");
-}
-
 #[test]
 fn a_store_that_has_lost_its_end_is_made_again() {
-    let tmp = tempfile::tempdir().unwrap();
+    let (tmp, engine) = new_engine();
     let dir = tmp.path().join("fjall");
-    let engine = open(&dir).engine;
     (1..=9).for_each(|i| engine.submit(batch(i, history(i, 50))));
     let other = vec![(Bucket::Meta, b"confState".to_vec(), Some(vec![1]))];
     engine.submit(batch(10, other));
@@ -82,9 +74,8 @@ fn a_store_that_has_lost_its_end_is_made_again() {
 
 #[test]
 fn an_import_that_a_kill_ended_is_made_again() {
-    let tmp = tempfile::tempdir().unwrap();
+    let (tmp, engine) = new_engine();
     let dir = tmp.path().join("fjall");
-    let engine = open(&dir).engine;
     let row = |i| (row_key(Bucket::Key as u8, &revision(i)), Some(Bytes::from("row")));
     ingest(&engine.shared.revisions, &(1..9).map(row).collect::<Vec<_>>()).unwrap();
     // Its other rows come in batches, and the last of them has the position.
@@ -92,5 +83,5 @@ fn an_import_that_a_kill_ended_is_made_again() {
     engine.submit(Batch { ops, ..Batch::default() });
     engine.flush().unwrap();
     drop(engine);
-    assert_rebuilt(&dir, "it was not filled to the end");
+    assert_eq!(open(&dir).kind, OpenKind::Rebuilt("it was not filled to the end".into()));
 }

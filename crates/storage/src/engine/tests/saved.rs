@@ -29,9 +29,8 @@ fn kept(engine: &Engine) -> Vec<Kept> {
 
 #[test]
 fn parts_come_back_in_their_order_until_there_is_a_new_first_one() {
-    let tmp = tempfile::tempdir().unwrap();
+    let (tmp, engine) = new_engine();
     let dir = tmp.path().join("fjall");
-    let engine = open(&dir).engine;
     engine.submit(batch(1, history(1, 50)));
     let large = vec![7; 100_000];
     assert!(keep(&engine, true, 1, &[&large, b"b"]) > 100_000);
@@ -53,9 +52,8 @@ fn parts_come_back_in_their_order_until_there_is_a_new_first_one() {
 
 #[test]
 fn a_damaged_part_is_told_from_a_whole_one() {
-    let tmp = tempfile::tempdir().unwrap();
+    let (tmp, engine) = new_engine();
     let dir = tmp.path().join("fjall");
-    let engine = open(&dir).engine;
     keep(&engine, true, 1, &[&[1; 50], &[2; 50]]);
     let path = dir.join("KEYS-0");
     let whole = std::fs::read(&path).unwrap();
