@@ -60,7 +60,7 @@ impl Dir {
     /// etcd's database file with a revision for each entry.
     fn write_database(&self, index: u64, term: u64) -> &Dir {
         let keys = (1..=index).map(|n| (revision_key(n), value(n))).collect();
-        let buckets = [("key", keys), ("lease", Vec::new()), meta(index, term)];
+        let buckets = [("key", keys), ("lease", vec![(vec![10; 8], vec![1])]), meta(index, term)];
         std::fs::write(self.at("member/snap/db"), rusd_bbolt::testing::file(3, &buckets)).unwrap();
         self
     }
@@ -142,6 +142,10 @@ fn what_both_have_at_the_same_entry_is_the_same() {
     dir.assert(Sound, "member/fjall", "rows compared");
     dir.fill_engine(DATABASE, &[]);
     dir.assert(Sound, "member/fjall", "rows compared");
+    for value in [None, Some(vec![2].into())] {
+        dir.fill_engine(DATABASE, &[(Bucket::Lease, vec![10; 8].into(), value)]);
+        dir.assert(Damaged, "member/fjall", "bucket lease, key 0a0a0a0a0a0a0a0a: differs from");
+    }
     // Without the file the log has all of it, and the engine has not.
     std::fs::rename(dir.at("member/snap/db"), dir.at("db")).unwrap();
     dir.assert(Repairable, "member/fjall", "which is gone");
