@@ -7,6 +7,7 @@
 pub mod actors;
 pub mod auth_handle;
 pub mod core;
+pub mod grpc;
 mod published;
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,7 @@
 use super::edition::Edition;
 use super::json::{Scanned, Scanner};
 use super::schema::Message;
-use crate::grpc::messages::Sent;
+use crate::grpc::middleware::bodies::ResponseBody;
 use crate::grpc::status;
 use axum::body::{Body, BodyDataStream};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -145,7 +145,7 @@ pub const EMPTY: Bytes = Bytes::from_static(&[0; PREFIX_BYTES]);
 pub struct Answers {
     /// With what the call has ended at once.
     failed: Option<Status>,
-    sent: Sent,
+    sent: ResponseBody,
     /// What has come and is not a whole message yet.
     rest: BytesMut,
     /// Completes when admission control resets the response.
@@ -153,7 +153,7 @@ pub struct Answers {
 }
 
 impl Answers {
-    pub fn new(response: http::Response<Sent>) -> Answers {
+    pub fn new(response: http::Response<ResponseBody>) -> Answers {
         let (head, sent) = response.into_parts();
         let (failed, reset) = (ended(&head.headers).err(), ResetSignal::of(&head.extensions));
         Answers { failed, sent, rest: BytesMut::new(), reset }

@@ -1,6 +1,6 @@
 //! A port that has gRPC and web pages, told apart by the content type.
 
-use super::messages::Sent;
+use super::middleware::bodies::ResponseBody;
 use crate::http::paths::is_grpc;
 use axum::body::Body;
 use http::{Request, Response};
@@ -10,7 +10,10 @@ use rusd_transport::app::App;
 
 /// Answers the gRPC calls of a port.
 pub trait Calls: Clone + Send + Sync + 'static {
-    fn answer(&self, request: Request<Incoming>) -> impl Future<Output = Response<Sent>> + Send;
+    fn answer(
+        &self,
+        request: Request<Incoming>,
+    ) -> impl Future<Output = Response<ResponseBody>> + Send;
     /// See [`App::redirects`].
     fn redirects(&self) -> impl Future<Output = ()> + Send {
         std::future::pending()
@@ -25,7 +28,7 @@ pub struct Port<C> {
 }
 
 impl<C: Calls> App for Port<C> {
-    type Body = Either<Sent, Body>;
+    type Body = Either<ResponseBody, Body>;
 
     async fn call(&self, request: Request<Incoming>) -> Response<Self::Body> {
         if is_grpc(request.version(), request.headers()) {

@@ -2,8 +2,8 @@
 
 use super::activity::{Activity, ActivityConfig};
 use super::admission::{Admission, AdmissionConfig};
-use super::edge::{GrpcOptions, Reads};
-use super::observer::Observer;
+use super::context::{GrpcOptions, Reads};
+use super::middleware::observer::Observer;
 use crate::actors::handle::watch::{Tell, Watching};
 use crate::actors::handle::{Answer, Node, RaftStatus};
 use parking_lot::Mutex;

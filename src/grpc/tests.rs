@@ -1,10 +1,10 @@
 //! The edge as a client sees it: real HTTP/2 on a loopback port, a fake node behind.
 
 use super::admission::Flow;
-use super::edge::Edge;
-use super::messages::Sent;
+use super::context::GrpcContext;
+use super::middleware::bodies::ResponseBody;
 use super::testing::{FakeNode, Notes, QUOTA, admission, options, reads};
-use super::{Services, layer, status};
+use super::{Services, middleware, status};
 use crate::actors::handle::auth::Credentials;
 use crate::actors::watch_hub::tests::{World, compaction};
 use bytes::Bytes;
@@ -58,7 +58,7 @@ async fn listen<F>(
     answer: impl Fn(axum::extract::Request) -> F + Clone + Send + Sync + 'static,
 ) -> Channel
 where
-    F: Future<Output = http::Response<Sent>> + Send + 'static,
+    F: Future<Output = http::Response<ResponseBody>> + Send + 'static,
 {
     let router = axum::Router::new().fallback(move |request: axum::extract::Request| {
         let answer = answer(request);
@@ -148,9 +148,9 @@ async fn put_proposes_and_errors_keep_code_and_text() {
 #[tokio::test]
 async fn who_waits_for_a_proposal_does_not_hold_the_entry() {
     let node = Arc::new(FakeNode::default());
-    let edge = Edge::new(node, reads(), options(Arc::default()));
+    let context = GrpcContext::new(node, reads(), options(Arc::default()));
     let credentials = Credentials::default();
-    let proposed = edge.propose_as(&credentials, rpc::InternalRaftRequest::default());
+    let proposed = context.propose_as(&credentials, rpc::InternalRaftRequest::default());
     assert!(size_of_val(&proposed) < 256, "{}", size_of_val(&proposed));
 }
 
@@ -364,8 +364,8 @@ async fn a_message_that_has_begun_is_sent_to_its_end_whatever_the_deadline() {
     let notes = Arc::new(Notes::default());
     let observer = notes.clone();
     let channel = listen(move |mut request| {
-        let Ok(head) = layer::read_head(&mut request) else { panic!("it is well formed") };
-        layer::watch_over(head, observer.clone(), 100, Vec::new(), request, |_, request| async {
+        let Ok(head) = middleware::read_head(&mut request) else { panic!("it is well formed") };
+        middleware::run_call(head, observer.clone(), 100, Vec::new(), request, |_, request| async {
             request.into_body().collect().await.unwrap();
             // A list whose rows take longer than its caller has: 2 of its 4 bytes are sent.
             let [begin, rest] = [&[0, 0, 0, 0, 4, 18, 2][..], &[10, 0]].map(Bytes::from_static);
@@ -390,7 +390,7 @@ async fn a_message_that_has_begun_is_sent_to_its_end_whatever_the_deadline() {
 }
 
 /// Calls a service without a client in between: a put, with these headers.
-async fn put_with(services: &Services, headers: &[(&str, &str)]) -> http::Response<Sent> {
+async fn put_with(services: &Services, headers: &[(&str, &str)]) -> http::Response<ResponseBody> {
     let message = put_of(1).encode_to_vec();
     let mut body = vec![0, 0, 0, 0, message.len() as u8];
     body.extend(message);

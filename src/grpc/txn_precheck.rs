@@ -4,14 +4,14 @@
 //! `server/etcdserver/server.go` removeNeedlessRangeReqs). An etcd member would therefore apply the
 //! writes of a transaction that has failed here, and the stores would differ.
 
-use super::edge::Edge;
+use super::context::GrpcContext;
 use crate::actors::handle::auth::Credentials;
 use rusd_base::error::{Error, Result};
 use rusd_base::{release, threads};
 use rusd_pb::etcdserverpb as rpc;
 use rusd_state::apply;
 
-impl Edge {
+impl GrpcContext {
     /// Rejects a write transaction whose branch has a range at a compacted or future revision. It
     /// costs a linearizable read, and only for a transaction with a range at an explicit revision.
     pub(super) async fn precheck_txn(

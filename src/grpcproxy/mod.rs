@@ -18,8 +18,8 @@ mod watch;
 pub use cluster::Registration;
 pub use rusd_client::{Client, Dialer, Members, Stored};
 
-use crate::grpc::layer::{read_head, watch_over};
-use crate::grpc::messages::{Received, Sent};
+use crate::grpc::middleware::bodies::{RequestBody, ResponseBody};
+use crate::grpc::middleware::{read_head, run_call};
 use crate::grpc::port::Calls;
 use crate::grpc::{self, status};
 use axum::http::header::{CONTENT_LENGTH, HOST};
@@ -84,7 +84,7 @@ struct Parts {
     watch: WatchServer<watch::Service>,
     renewals: Arc<Renewals>,
     proxies: Arc<Proxies>,
-    observer: Arc<grpc::Calls>,
+    observer: Arc<grpc::CallMetrics>,
     sent_bytes_max: usize,
 }
 
@@ -135,7 +135,7 @@ impl Proxy {
                 .max_encoding_message_size(usize::MAX),
             renewals: Renewals::new(members.clone()),
             proxies,
-            observer: Arc::new(grpc::Calls::at_zero(false, None)),
+            observer: Arc::new(grpc::CallMetrics::at_zero(false, None)),
             sent_bytes_max: options.sent_bytes_max,
             members,
         };
@@ -144,14 +144,14 @@ impl Proxy {
 }
 
 impl Calls for Proxy {
-    async fn answer(&self, mut request: Request<Incoming>) -> Response<Sent> {
+    async fn answer(&self, mut request: Request<Incoming>) -> Response<ResponseBody> {
         let head = match read_head(&mut request) {
             Ok(head) => head,
             Err(refusal) => return *refusal,
         };
         let (parts, observer) = (self.0.clone(), self.0.observer.clone());
         let serve = |method, request| async move { parts.serve(method, request).await };
-        watch_over(head, observer, RECEIVED_BYTES_MAX, Vec::new(), request, serve).await
+        run_call(head, observer, RECEIVED_BYTES_MAX, Vec::new(), request, serve).await
     }
 }
 
@@ -159,7 +159,7 @@ impl Parts {
     async fn serve(
         &self,
         method: &'static Method,
-        request: Request<Received<Incoming>>,
+        request: Request<RequestBody<Incoming>>,
     ) -> Response<Body> {
         let answer = match (method.service, method.name) {
             ("etcdserverpb.Watch", _) => match self.watch.clone().call(request).await {
@@ -178,7 +178,7 @@ impl Parts {
     async fn pass_on(
         &self,
         method: &'static Method,
-        request: Request<Received<Incoming>>,
+        request: Request<RequestBody<Incoming>>,
     ) -> Result<Response<Body>, Status> {
         let (head, body) = request.into_parts();
         let framed = body.collect().await.map_err(Status::from_error)?.to_bytes();

@@ -310,7 +310,7 @@ pub fn clients(
         serving: member.serving.subscribe(),
         activity: member.activity.clone(),
         tracer: tracer.clone(),
-        observer: Arc::new(grpc::Calls::at_zero(
+        observer: Arc::new(grpc::CallMetrics::at_zero(
             config.metrics == MetricsDetail::Extensive,
             release::minor()
                 .has_gates

@@ -40,6 +40,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "crates/client/",
             "crates/history/src/member.rs",
             "crates/pb/",
+            "src/deprecated/grpc.rs",
             "src/gateway/",
             "src/grpc/",
             "src/grpcproxy/",
@@ -64,7 +65,7 @@ const SHIMS: &[&str] = &["crates/protobuf-shim/", "crates/raft-proto/"];
 const CLOCKS: &[&str] = &["Instant::now", "SystemTime::now", "OffsetDateTime::now_utc"];
 const CLOCK_READERS: &[(&str, &str)] = &[
     ("crates/base/src/clock.rs", "it is the clock"),
-    ("src/grpc/layer.rs", "a deadline on tokio's clock, which its tests move"),
+    ("src/grpc/middleware/mod.rs", "a deadline on tokio's clock, which its tests move"),
     ("crates/obs/src/log/", "stamps of lines and names of rotated files"),
     ("crates/rafthttp/src/", "starts of intervals on tokio's clock"),
     ("crates/transport/src/tls/self_cert.rs", "the first day of a certificate"),

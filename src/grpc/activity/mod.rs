@@ -5,8 +5,11 @@
 //! earlier, when its proposal ends (`proposal.rs`).
 
 mod audit_rules;
+pub(crate) mod current_call;
 mod member;
+pub(super) mod proposal;
 mod record;
+pub(super) mod slow_read;
 mod write_plan;
 
 pub(super) use audit_rules::{admin_target, result_of_proposal};

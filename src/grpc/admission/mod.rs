@@ -25,7 +25,7 @@ mod throttle;
 pub use permit::Permit;
 
 use super::activity::Phase;
-use super::current_call::PhaseTimer;
+use super::activity::current_call::PhaseTimer;
 use AdmissionError::Busy;
 use bytes::Bytes;
 use driver::{State, Ticket};

@@ -3,7 +3,7 @@
 use super::driver::{Listener, Ticket};
 use super::{Admission, CHUNK_BYTES, Flow, Result};
 use crate::grpc::activity::Phase;
-use crate::grpc::current_call::PhaseTimer;
+use crate::grpc::activity::current_call::PhaseTimer;
 use http::Response;
 use parking_lot::Mutex;
 use rusd_mvcc::backend::{PinMeter, PinUsage};

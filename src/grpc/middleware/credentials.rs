@@ -17,7 +17,7 @@ const GATEWAY: &str = "grpcgateway-accept";
 
 /// Notes in a request who makes it. While authentication is off nobody asks, unless the call may
 /// outlive the moment in which it is turned on.
-pub(super) fn note<B>(request: &mut http::Request<B>, method: &Method, is_auth_enabled: bool) {
+pub(crate) fn note<B>(request: &mut http::Request<B>, method: &Method, is_auth_enabled: bool) {
     if is_auth_enabled || may_last(method) {
         let credentials = tell(request.headers(), request.extensions().get::<PeerInfo>());
         request.extensions_mut().insert(credentials);
@@ -43,12 +43,12 @@ fn tell(headers: &HeaderMap, peer: Option<&PeerInfo>) -> Credentials {
 }
 
 /// Who makes `request`; nobody if it does not say.
-pub fn calls<T>(request: &Request<T>) -> Credentials {
+pub fn of<T>(request: &Request<T>) -> Credentials {
     request.extensions().get::<Credentials>().cloned().unwrap_or_default()
 }
 
 /// What another request carries that is made in the same name.
-pub(super) fn same(credentials: &Credentials) -> Extensions {
+pub(crate) fn same(credentials: &Credentials) -> Extensions {
     let mut extensions = Extensions::new();
     extensions.insert(credentials.clone());
     extensions
@@ -104,7 +104,7 @@ mod tests {
             note(&mut request, method, is_auth_enabled);
             let (parts, ()) = request.into_parts();
             let request = Request::from_parts(MetadataMap::new(), parts.extensions, ());
-            let token = calls(&request).token;
+            let token = of(&request).token;
             assert_eq!(token.is_some(), noted, "{path}");
         }
     }

@@ -1,8 +1,9 @@
 //! The Lease service.
 
-use super::edge::{Edge, next_request, unexpected};
-use super::{current_call, who};
 use crate::actors::handle::auth::{Credentials, Identity};
+use crate::grpc::activity::current_call;
+use crate::grpc::context::{GrpcContext, next_request, unexpected};
+use crate::grpc::middleware::credentials;
 use futures_util::Stream;
 use futures_util::stream;
 use rusd_base::error::Error;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Lease over the node.
-pub struct Service(pub Arc<Edge>);
+pub struct Service(pub Arc<GrpcContext>);
 
 #[tonic::async_trait]
 impl rpc::lease_server::Lease for Service {
@@ -23,7 +24,7 @@ impl rpc::lease_server::Lease for Service {
         &self,
         request: Request<rpc::LeaseGrantRequest>,
     ) -> Result<Response<rpc::LeaseGrantResponse>, Status> {
-        let credentials = who::calls(&request);
+        let credentials = credentials::of(&request);
         let mut request = request.into_inner();
         self.0.check_quota(apply::LEASE_COST).await?;
         self.0.require_user(&credentials).await?;
@@ -44,7 +45,7 @@ impl rpc::lease_server::Lease for Service {
         &self,
         request: Request<rpc::LeaseRevokeRequest>,
     ) -> Result<Response<rpc::LeaseRevokeResponse>, Status> {
-        let credentials = who::calls(&request);
+        let credentials = credentials::of(&request);
         self.0.require_user(&credentials).await?;
         let request = request.into_inner();
         let request =
@@ -65,14 +66,14 @@ impl rpc::lease_server::Lease for Service {
         &self,
         request: Request<Streaming<rpc::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        let credentials = who::calls(&request);
-        let caller = Renewer { edge: self.0.clone(), credentials, identity: None };
+        let credentials = credentials::of(&request);
+        let caller = Renewer { context: self.0.clone(), credentials, identity: None };
         let all = (caller, request.into_inner());
         let answers = stream::try_unfold(all, async |(mut caller, mut calls)| {
             let call = next_request(&mut calls, "lease-keepalive").await?;
             let Some(call) = call else { return Ok(None) };
             caller.may_renew(call.id).await?;
-            let answer = renew(&caller.edge, call.id).await?;
+            let answer = renew(&caller.context, call.id).await?;
             Ok(Some((answer, (caller, calls))))
         });
         Ok(Response::new(Box::pin(answers)))
@@ -82,7 +83,7 @@ impl rpc::lease_server::Lease for Service {
         &self,
         request: Request<rpc::LeaseTimeToLiveRequest>,
     ) -> Result<Response<rpc::LeaseTimeToLiveResponse>, Status> {
-        let credentials = who::calls(&request);
+        let credentials = credentials::of(&request);
         self.0.require_user(&credentials).await?;
         let request = request.into_inner();
         let id = request.id;
@@ -107,7 +108,7 @@ impl rpc::lease_server::Lease for Service {
         &self,
         request: Request<rpc::LeaseLeasesRequest>,
     ) -> Result<Response<rpc::LeaseLeasesResponse>, Status> {
-        let credentials = who::calls(&request);
+        let credentials = credentials::of(&request);
         let ids = self.0.node.leases().await;
         let all: Vec<LeaseId> = ids.iter().copied().map(LeaseId).collect();
         let revision = may_see(&self.0, &credentials, &all).await?;
@@ -119,7 +120,7 @@ impl rpc::lease_server::Lease for Service {
 
 /// Whose renewals a stream carries.
 struct Renewer {
-    edge: Arc<Edge>,
+    context: Arc<GrpcContext>,
     credentials: Credentials,
     identity: Option<Identity>,
 }
@@ -128,7 +129,7 @@ impl Renewer {
     /// Root may renew every lease, others those whose keys they may all write. Who it is, is asked
     /// once: a stream lives longer than a token, and clients give up when one ends for that.
     async fn may_renew(&mut self, id: i64) -> rusd_base::error::Result<()> {
-        let Some(authority) = self.edge.authority() else { return Ok(()) };
+        let Some(authority) = self.context.authority() else { return Ok(()) };
         let identity = match &self.identity {
             Some(known) => known,
             None => {
@@ -145,11 +146,11 @@ impl Renewer {
 /// Root may see every lease with its keys, others those whose keys they may all read. The auth
 /// revision at which that was so; `None` while authentication is off.
 async fn may_see(
-    edge: &Edge,
+    context: &GrpcContext,
     credentials: &Credentials,
     ids: &[LeaseId],
 ) -> rusd_base::error::Result<Option<u64>> {
-    let Some(authority) = edge.authority() else { return Ok(None) };
+    let Some(authority) = context.authority() else { return Ok(None) };
     let identity =
         current_call::identify(&authority, credentials).await?.ok_or(Error::UserEmpty)?;
     let state = authority.view.state();
@@ -163,8 +164,8 @@ async fn may_see(
 }
 
 /// Refuses if users or roles have changed since.
-fn still_at(edge: &Edge, revision: Option<u64>) -> rusd_base::error::Result<()> {
-    match (revision, edge.authority()) {
+fn still_at(context: &GrpcContext, revision: Option<u64>) -> rusd_base::error::Result<()> {
+    match (revision, context.authority()) {
         (Some(before), Some(authority)) if authority.view.revision() != before => {
             Err(Error::AuthOldRevision)
         }
@@ -174,9 +175,9 @@ fn still_at(edge: &Edge, revision: Option<u64>) -> rusd_base::error::Result<()> 
 
 /// Renews one lease; an unknown one has TTL 0. The header is made before the renewal, so that a
 /// lease which is gone at its revision is not reported as alive.
-async fn renew(edge: &Edge, id: i64) -> Result<rpc::LeaseKeepAliveResponse, Status> {
-    let header = edge.header();
-    let ttl = match edge.node.lease_renew(id).await {
+async fn renew(context: &GrpcContext, id: i64) -> Result<rpc::LeaseKeepAliveResponse, Status> {
+    let header = context.header();
+    let ttl = match context.node.lease_renew(id).await {
         Ok(ttl) => ttl,
         Err(Error::LeaseNotFound) => 0,
         Err(error) => return Err(error.into()),

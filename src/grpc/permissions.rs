@@ -3,8 +3,8 @@
 //! DEVIATION: doors that etcd has closed since are closed here too (3.5.33): leases and members
 //! need a user, alarms, compaction and moving the leader need root, once authentication is on.
 
-use super::current_call;
-use super::edge::Edge;
+use super::activity::current_call;
+use super::context::GrpcContext;
 use crate::actors::handle::AuthClient;
 use crate::actors::handle::auth::{Credentials, Identity};
 use futures_util::future::Either;
@@ -15,7 +15,7 @@ use rusd_state::auth::{Access, Caller};
 use std::borrow::Cow;
 use tonic::Status;
 
-impl Edge {
+impl GrpcContext {
     /// Who decides, while authentication is on.
     pub(super) fn authority(&self) -> Option<Cow<'_, AuthClient>> {
         self.node.auth().filter(|authority| authority.view.is_enabled())
@@ -118,7 +118,7 @@ impl Edge {
         Ok(identity)
     }
 
-    /// Checks the size and proposes, in the name of a caller. See [`Edge::propose`] for why this is
+    /// Checks the size and proposes, in the name of a caller. See [`GrpcContext::propose`] for why this is
     /// not an `async fn`.
     pub fn propose_as(
         &self,

@@ -4,10 +4,10 @@
 //! task-local value lets them add it without a parameter in every function between. Outside a
 //! call, as in the v2 API, the functions here do nothing.
 
-use super::activity::{CallRecord, Phase};
-use super::observer::Call;
+use super::{CallRecord, Phase};
 use crate::actors::handle::auth::{Credentials, Identity};
 use crate::actors::handle::{Answer, AuthClient};
+use crate::grpc::middleware::observer::Call;
 use futures_util::future::Either;
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::error::Result;
@@ -21,39 +21,39 @@ tokio::task_local! {
 }
 
 /// Runs `work` as part of `call`.
-pub(super) fn scope<F: Future>(call: Arc<Call>, work: F) -> impl Future<Output = F::Output> {
+pub(crate) fn scope<F: Future>(call: Arc<Call>, work: F) -> impl Future<Output = F::Output> {
     CURRENT.scope(call, work)
 }
 
 /// Runs `work` as part of `call`, for the body of a streamed response.
-pub(super) fn sync_scope<T>(call: Arc<Call>, work: impl FnOnce() -> T) -> T {
+pub(crate) fn sync_scope<T>(call: Arc<Call>, work: impl FnOnce() -> T) -> T {
     CURRENT.sync_scope(call, work)
 }
 
 /// Keeps `work` part of the current call when it runs on another task.
-pub(super) fn inherit<F: Future>(work: F) -> impl Future<Output = F::Output> {
+pub(crate) fn inherit<F: Future>(work: F) -> impl Future<Output = F::Output> {
     match get() {
         Some(call) => Either::Left(scope(call, work)),
         None => Either::Right(work),
     }
 }
 
-pub(super) fn get() -> Option<Arc<Call>> {
+pub(crate) fn get() -> Option<Arc<Call>> {
     CURRENT.try_with(Arc::clone).ok()
 }
 
 /// Passes the current call's record to `update`.
-pub(super) fn record<T>(update: impl FnOnce(&CallRecord) -> T) -> Option<T> {
+pub(crate) fn record<T>(update: impl FnOnce(&CallRecord) -> T) -> Option<T> {
     CURRENT.try_with(|call| call.record().map(update)).ok().flatten()
 }
 
 /// Names the subject of an administrative call for the audit log.
-pub(super) fn admin_target(target: impl FnOnce() -> String) {
+pub(crate) fn admin_target(target: impl FnOnce() -> String) {
     record(|record| record.set_admin_target(|| Some(target())));
 }
 
 /// Authenticates the caller, and records the user.
-pub(super) async fn identify(
+pub(crate) async fn identify(
     authority: &AuthClient,
     credentials: &Credentials,
 ) -> Result<Option<Identity>> {
@@ -65,13 +65,13 @@ pub(super) async fn identify(
 }
 
 /// Adds its lifetime to a phase of the current call, also if the call is cancelled meanwhile.
-pub(super) struct PhaseTimer {
+pub(crate) struct PhaseTimer {
     phase: Phase,
     start: Instant,
 }
 
 impl PhaseTimer {
-    pub(super) fn start(phase: Phase) -> PhaseTimer {
+    pub(crate) fn start(phase: Phase) -> PhaseTimer {
         PhaseTimer { phase, start: SystemClock.now() }
     }
 }
@@ -114,7 +114,7 @@ impl Drop for RaftTimer {
 }
 
 /// Times a proposal or a read index. One that is ready at once reads no clock.
-pub(super) fn raft_wait<T>(mut wait: Answer<'_, T>) -> impl Future<Output = T> {
+pub(crate) fn raft_wait<T>(mut wait: Answer<'_, T>) -> impl Future<Output = T> {
     let mut timer = None;
     poll_fn(move |cx| {
         let polled = wait.as_mut().poll(cx);

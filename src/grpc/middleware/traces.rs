@@ -90,7 +90,7 @@ impl Tracer {
     }
 
     /// A call that has just come. In a box, since what is kept of every call is not to grow by it.
-    pub(super) fn coming<B>(self: &Arc<Self>, request: &Request<B>) -> Box<Trace> {
+    pub(crate) fn coming<B>(self: &Arc<Self>, request: &Request<B>) -> Box<Trace> {
         let headers = Headers(request.headers());
         let caller = TraceContextPropagator::new().extract_with_context(&Context::new(), &headers);
         let peer = request.extensions().get::<PeerInfo>().map(|peer| peer.addr.clone());
@@ -108,7 +108,7 @@ pub struct Trace {
 }
 
 impl Trace {
-    pub(super) fn begin(&self, method: &Method) {
+    pub(crate) fn begin(&self, method: &Method) {
         let mut attributes = vec![
             KeyValue::new("rpc.system", "grpc"),
             KeyValue::new("rpc.service", method.service),
@@ -127,7 +127,7 @@ impl Trace {
     }
 
     /// The call ends; `status` is only asked for if somebody will see it.
-    pub(super) fn end(&self, code: Code, status: impl FnOnce() -> Status) {
+    pub(crate) fn end(&self, code: Code, status: impl FnOnce() -> Status) {
         let Some(mut span) = self.span.lock().take() else { return };
         if span.is_recording() {
             span.set_attribute(KeyValue::new("rpc.grpc.status_code", code as i64));

@@ -1,10 +1,10 @@
 //! What every service shares: the node, the reader, the options and the response headers.
 
-use super::activity::Activity;
+use super::activity::{Activity, current_call, proposal};
 use super::admission::Admission;
-use super::observer::Observer;
-use super::traces::Tracer;
-use super::{current_call, proposal, validate};
+use super::middleware::observer::Observer;
+use super::middleware::traces::Tracer;
+use super::validate;
 use crate::actors::handle::NodeHandle;
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::error::{Error, Result};
@@ -74,14 +74,14 @@ pub struct GrpcOptions {
 }
 
 /// The node, the reader and the options, shared by the services.
-pub struct Edge {
+pub struct GrpcContext {
     pub node: NodeHandle,
     pub reads: Arc<Reads>,
     /// The caller's choices.
     pub options: GrpcOptions,
 }
 
-impl Edge {
+impl GrpcContext {
     /// Joins the parts.
     pub fn new(node: NodeHandle, reads: Arc<Reads>, options: GrpcOptions) -> Self {
         Self { node, reads, options }

@@ -1,11 +1,14 @@
 //! The KV service. Each handler validates, authenticates, is admitted, executes and responds.
 //! Validation comes first because clients see etcd's errors in that order.
 
-use super::admission::{CHUNK_BYTES, Flow, Permit};
-use super::edge::{Edge, unexpected};
-use super::slow_read::{SlowRead, timed};
-use super::{current_call, listing, range_stream, validate, who, wire};
 use crate::actors::handle::auth::{Credentials, Identity};
+use crate::grpc::activity::current_call;
+use crate::grpc::activity::slow_read::{SlowRead, timed};
+use crate::grpc::admission::{CHUNK_BYTES, Flow, Permit};
+use crate::grpc::context::{GrpcContext, unexpected};
+use crate::grpc::middleware::credentials;
+use crate::grpc::streaming::{large_response, range_stream};
+use crate::grpc::{validate, wire};
 use futures_util::Stream;
 use prost::Message as _;
 use rpc::request_op::Request as Op;
@@ -19,7 +22,7 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 /// KV over the node and the reader.
-pub struct Service(pub Arc<Edge>);
+pub struct Service(pub Arc<GrpcContext>);
 
 /// What the head of a call says about its client.
 struct Client {
@@ -32,7 +35,7 @@ struct Client {
 impl Client {
     fn split<T>(mut request: Request<T>) -> (Client, T) {
         let (credentials, wants_gzip) =
-            (who::calls(&request), wire::compresses(request.metadata()));
+            (credentials::of(&request), wire::compresses(request.metadata()));
         let peer = request.extensions_mut().remove();
         (Client { credentials, peer, wants_gzip }, request.into_inner())
     }
@@ -56,12 +59,12 @@ impl rpc::kv_server::Kv for Service {
         };
         match self.read_range(&client, request, delivery, Reader::list).await? {
             (Listed::Whole(response), permit) => {
-                listing::whole(response, permit, client.wants_gzip)
+                large_response::whole(response, permit, client.wants_gzip)
             }
             (Listed::Long(listing), permit) => {
                 let mut response = listing.response().clone();
                 self.0.fill(&mut response.header);
-                listing::listed(response, listing, permit, client.wants_gzip)
+                large_response::listed(response, listing, permit, client.wants_gzip)
             }
         }
     }
@@ -126,7 +129,7 @@ impl rpc::kv_server::Kv for Service {
         };
 
         self.0.fill(&mut response.header);
-        listing::whole(response, permit, client.wants_gzip)
+        large_response::whole(response, permit, client.wants_gzip)
     }
 
     async fn delete_range(
@@ -149,7 +152,7 @@ impl rpc::kv_server::Kv for Service {
         };
 
         self.0.fill(&mut response.header);
-        listing::whole(response, permit, client.wants_gzip)
+        large_response::whole(response, permit, client.wants_gzip)
     }
 
     async fn txn(
@@ -158,14 +161,14 @@ impl rpc::kv_server::Kv for Service {
     ) -> std::result::Result<Response<rpc::TxnResponse>, Status> {
         let wants_gzip = wire::compresses(request.metadata());
         let (response, permit) = self.whole_txn(request).await?;
-        listing::whole(response, permit, wants_gzip)
+        large_response::whole(response, permit, wants_gzip)
     }
 
     async fn compact(
         &self,
         request: Request<rpc::CompactionRequest>,
     ) -> std::result::Result<Response<rpc::CompactionResponse>, Status> {
-        let credentials = who::calls(&request);
+        let credentials = credentials::of(&request);
         current_call::admin_target(|| format!("revision {}", request.get_ref().revision));
         self.0.require_admin(&credentials).await?;
         let request = request.into_inner();
@@ -182,7 +185,7 @@ impl rpc::kv_server::Kv for Service {
 
 impl Service {
     /// Range for callers in this process, who need the whole response in memory.
-    pub(super) async fn whole_range(
+    pub(crate) async fn whole_range(
         &self,
         request: Request<rpc::RangeRequest>,
     ) -> std::result::Result<rpc::RangeResponse, Status> {
@@ -195,7 +198,7 @@ impl Service {
     }
 
     /// Txn up to its response, which the permit covers.
-    pub(super) async fn whole_txn(
+    pub(crate) async fn whole_txn(
         &self,
         request: Request<rpc::TxnRequest>,
     ) -> std::result::Result<(rpc::TxnResponse, Permit), Status> {

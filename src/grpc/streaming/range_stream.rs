@@ -1,8 +1,8 @@
 //! The chunks of a RangeStream, each read once its client has taken those before it.
 
-use super::admission::Permit;
-use super::edge::Edge;
-use super::{status, validate};
+use crate::grpc::admission::Permit;
+use crate::grpc::context::GrpcContext;
+use crate::grpc::{status, validate};
 use futures_util::{Stream, stream};
 use rusd_base::error::Error;
 use rusd_mvcc::{Chunks, Reader};
@@ -28,7 +28,7 @@ pub fn begin(
 
 /// The messages from `first` on. The chunks in `rest` have about `chunk_bytes` each.
 pub fn messages(
-    edge: Arc<Edge>,
+    context: Arc<GrpcContext>,
     first: RangeResponse,
     rest: Option<Chunks>,
     chunk_bytes: u64,
@@ -36,7 +36,7 @@ pub fn messages(
 ) -> impl Stream<Item = Result<RangeStreamResponse, Status>> + Send + use<> {
     let rest = rest.map(|chunks| (permit.share(chunks, Chunks::refresh), permit.clone()));
     stream::try_unfold((Some(first), rest), move |(first, mut rest)| {
-        let edge = edge.clone();
+        let context = context.clone();
         async move {
             let chunk = match (first, &rest) {
                 (Some(first), _) => first,
@@ -51,14 +51,14 @@ pub fn messages(
                     chunk
                 }
             };
-            Ok(Some((message(&edge, chunk), (None, rest))))
+            Ok(Some((message(&context, chunk), (None, rest))))
         }
     })
 }
 
-fn message(edge: &Edge, mut chunk: RangeResponse) -> RangeStreamResponse {
+fn message(context: &GrpcContext, mut chunk: RangeResponse) -> RangeStreamResponse {
     if let Some(header) = &mut chunk.header {
-        edge.fill_identity(header);
+        context.fill_identity(header);
     }
     RangeStreamResponse { range_response: Some(chunk) }
 }

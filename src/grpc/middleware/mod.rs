@@ -1,15 +1,21 @@
 //! What every call passes around its service: etcd's checks, who calls, counting, deadline.
 
-use super::activity::{Activity, CallRecord};
-use super::admission::Permit;
-use super::availability::{self, CLIENT_API_VERSION};
-use super::edge::Edge;
-use super::messages::{Interrupt, Received, Sent};
-use super::observer::{Call, Observer};
-use super::traces::Trace;
-use super::{current_call, status, who, wire};
+mod availability;
+pub mod bodies;
+pub mod credentials;
+pub mod metrics;
+pub mod observer;
+pub mod traces;
+
 use crate::actors::handle::NodeHandle;
+use crate::grpc::activity::{Activity, CallRecord, current_call};
+use crate::grpc::admission::Permit;
+use crate::grpc::context::GrpcContext;
+use crate::grpc::{status, wire};
+use availability::CLIENT_API_VERSION;
+use bodies::{Interrupt, RequestBody, ResponseBody};
 use http::{HeaderMap, HeaderName, Request, Response};
+use observer::{Call, Observer};
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::error::{Error, Result};
 use rusd_cluster::lifecycle::{CallKind, Lifecycle};
@@ -20,6 +26,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
+use traces::Trace;
 
 /// Metadata with which a client asks for an error when its member has no leader.
 static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
@@ -28,7 +35,7 @@ static HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 const NO_LEADER_ELECTIONS_MAX: u32 = 3;
 
 /// What the head of a call says.
-pub struct Head {
+pub struct CallHead {
     pub method: &'static Method,
     timeout: Option<Duration>,
     may_compress: bool,
@@ -37,7 +44,9 @@ pub struct Head {
 }
 
 /// Reads the head of a call that can be answered.
-pub fn read_head<B>(request: &mut Request<B>) -> std::result::Result<Head, Box<Response<Sent>>> {
+pub fn read_head<B>(
+    request: &mut Request<B>,
+) -> std::result::Result<CallHead, Box<Response<ResponseBody>>> {
     let timeout = wire::timeout(request.headers()).map_err(|malformed| {
         let mut response = refused(malformed);
         *response.status_mut() = http::StatusCode::BAD_REQUEST;
@@ -46,8 +55,13 @@ pub fn read_head<B>(request: &mut Request<B>) -> std::result::Result<Head, Box<R
     let unknown = match methods::find(request.uri().path()) {
         Lookup::Found(method) => {
             let may_compress = wire::answer_alike(request.headers_mut());
-            let head =
-                |may_compress| Head { method, timeout, may_compress, trace: None, activity: None };
+            let head = |may_compress| CallHead {
+                method,
+                timeout,
+                may_compress,
+                trace: None,
+                activity: None,
+            };
             return may_compress.map(head).map_err(|refusal| Box::new(refused(refusal)));
         }
         Lookup::UnknownMethod { service, name } => status::unknown_method(service, name),
@@ -57,11 +71,11 @@ pub fn read_head<B>(request: &mut Request<B>) -> std::result::Result<Head, Box<R
 }
 
 /// Checks a call, hands it to `serve` and watches over the answer.
-pub async fn guard<B, F>(
-    edge: &Edge,
+pub async fn intercept<B, F>(
+    context: &GrpcContext,
     mut request: Request<B>,
-    serve: impl FnOnce(&'static Method, Request<Received<B>>) -> F,
-) -> Response<Sent>
+    serve: impl FnOnce(&'static Method, Request<RequestBody<B>>) -> F,
+) -> Response<ResponseBody>
 where
     F: Future<Output = Response<Body>>,
 {
@@ -71,45 +85,46 @@ where
     };
     let method = head.method;
     let kind = availability::kind_of(method);
-    let lifecycle = availability::lifecycle_for(edge.node.state(), kind).await;
-    if let Err(status) = check(edge, method, kind, lifecycle, request.headers()) {
-        edge.options.observer.refused(method, status.code());
-        let (activity, peer) = (edge.options.activity.clone(), request.extensions().get());
+    let lifecycle = availability::lifecycle_for(context.node.state(), kind).await;
+    if let Err(status) = check(context, method, kind, lifecycle, request.headers()) {
+        context.options.observer.refused(method, status.code());
+        let (activity, peer) = (context.options.activity.clone(), request.extensions().get());
         let record = CallRecord::new(activity, method, peer, SystemClock.now());
         record.end(status.code(), || status.clone());
         return refused(status);
     }
-    who::note(&mut request, method, edge.authority().is_some());
+    credentials::note(&mut request, method, context.authority().is_some());
     let mut interrupts: Vec<Interrupt> = Vec::new();
     if method.kind != Kind::Unary && requires_leader(request.headers()) {
-        interrupts.push(Box::pin(leader_lost(edge.node.clone(), edge.options.election_timeout)));
+        interrupts
+            .push(Box::pin(leader_lost(context.node.clone(), context.options.election_timeout)));
     }
     if method.kind != Kind::Unary {
-        interrupts.push(Box::pin(availability::interrupt(edge.node.clone(), kind)));
+        interrupts.push(Box::pin(availability::interrupt(context.node.clone(), kind)));
     }
-    head.trace = edge.options.tracer.as_ref().map(|tracer| tracer.coming(&request));
-    head.activity = Some(&edge.options.activity).filter(|it| it.records_calls()).cloned();
-    let observer = edge.options.observer.clone();
-    watch_over(head, observer, edge.message_bytes_max(), interrupts, request, serve).await
+    head.trace = context.options.tracer.as_ref().map(|tracer| tracer.coming(&request));
+    head.activity = Some(&context.options.activity).filter(|it| it.records_calls()).cloned();
+    let observer = context.options.observer.clone();
+    run_call(head, observer, context.message_bytes_max(), interrupts, request, serve).await
 }
 
 /// Hands a call to `serve`, counts what passes, and ends it at its deadline or by an interrupt.
-pub async fn watch_over<B, F>(
-    head: Head,
+pub async fn run_call<B, F>(
+    head: CallHead,
     observer: Arc<dyn Observer>,
     message_bytes_max: usize,
     mut interrupts: Vec<Interrupt>,
     request: Request<B>,
-    serve: impl FnOnce(&'static Method, Request<Received<B>>) -> F,
-) -> Response<Sent>
+    serve: impl FnOnce(&'static Method, Request<RequestBody<B>>) -> F,
+) -> Response<ResponseBody>
 where
     F: Future<Output = Response<Body>>,
 {
-    let Head { method, timeout, may_compress, trace, activity } = head;
+    let CallHead { method, timeout, may_compress, trace, activity } = head;
     let deadline = timeout.map(|timeout| Instant::now() + timeout);
     let call = Call::start_from(observer, method, trace, request.extensions().get(), activity);
     let request =
-        request.map(|body| Received::new(body, call.clone(), message_bytes_max, may_compress));
+        request.map(|body| RequestBody::new(body, call.clone(), message_bytes_max, may_compress));
     let served = before(deadline, current_call::scope(call.clone(), serve(method, request)));
     let mut response = match served.await {
         Ok(response) => response,
@@ -117,7 +132,7 @@ where
     };
     if let Some(code) = wire::end_in(response.headers_mut()) {
         call.ended_in(response.headers(), code);
-        return response.map(Sent::uncounted);
+        return response.map(ResponseBody::uncounted);
     }
     if let Some(permit) = response.extensions_mut().remove::<Permit>() {
         call.record().inspect(|record| record.begin_sending());
@@ -129,32 +144,32 @@ where
             Status::from(Error::DeadlineExceeded)
         }));
     }
-    response.map(|body| Sent::new(body, call, interrupts))
+    response.map(|body| ResponseBody::new(body, call, interrupts))
 }
 
-fn refused(status: Status) -> Response<Sent> {
+fn refused(status: Status) -> Response<ResponseBody> {
     let mut response = status.into_http();
     wire::end_in(response.headers_mut());
-    response.map(Sent::uncounted)
+    response.map(ResponseBody::uncounted)
 }
 
 /// The checks of etcd's interceptors. A learner also refuses a linearizable Range, which only its
 /// service can tell from a serializable one.
 fn check(
-    edge: &Edge,
+    context: &GrpcContext,
     method: &Method,
     kind: CallKind,
     lifecycle: Lifecycle,
     headers: &HeaderMap,
 ) -> std::result::Result<(), Status> {
-    let raft = edge.node.raft_status();
+    let raft = context.node.raft_status();
     if raft.is_learner && !served_by_learner(method) {
         return Err(Error::NotSupportedForLearner.into());
     }
     availability::admit(lifecycle, kind, headers)?;
     let version = headers.get(&CLIENT_API_VERSION).and_then(|value| value.to_str().ok());
     let kind = if method.kind == Kind::Unary { "unary" } else { "stream" };
-    edge.options.observer.client_request(kind, version.unwrap_or("unknown"));
+    context.options.observer.client_request(kind, version.unwrap_or("unknown"));
     if requires_leader(headers) && raft.leader.0 == 0 {
         return Err(Error::NoLeader.into());
     }

@@ -1,9 +1,10 @@
 //! The Auth service: logins, and requests about users and roles, which go through the log.
 
-use super::edge::{Edge, unexpected};
-use super::{current_call, who};
 use crate::actors::handle::AuthClient;
 use crate::actors::handle::auth::Credentials;
+use crate::grpc::activity::current_call;
+use crate::grpc::context::{GrpcContext, unexpected};
+use crate::grpc::middleware::credentials;
 use rusd_base::error::Error;
 use rusd_pb::etcdserverpb as rpc;
 use rusd_state::apply::{AuthReply, Reply};
@@ -13,12 +14,12 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 /// Auth over the node.
-pub struct Service(pub Arc<Edge>);
+pub struct Service(pub Arc<GrpcContext>);
 
 /// A request that goes through the log as it is, and its answer.
 macro_rules! propose {
     ($service:expr, $request:expr, $field:ident, $reply:ident) => {{
-        let credentials = who::calls(&$request);
+        let credentials = credentials::of(&$request);
         let entry = rpc::InternalRaftRequest {
             $field: Some($request.into_inner()),
             ..rpc::InternalRaftRequest::default()

@@ -1,7 +1,8 @@
 //! The bodies of a call, seen message by message: counted, limited and ended early.
 
 use super::observer::Call;
-use super::{current_call, status, wire};
+use crate::grpc::activity::current_call;
+use crate::grpc::{status, wire};
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body as HttpBody, Frame, SizeHint};
@@ -55,7 +56,7 @@ impl Framing {
 }
 
 /// The body a client sends. A message over the limit ends it with grpc-go's error.
-pub struct Received<B> {
+pub struct RequestBody<B> {
     body: B,
     framing: Framing,
     call: Arc<Call>,
@@ -63,14 +64,14 @@ pub struct Received<B> {
     may_compress: bool,
 }
 
-impl<B> Received<B> {
+impl<B> RequestBody<B> {
     /// Wraps `body`.
     pub fn new(body: B, call: Arc<Call>, message_bytes_max: usize, may_compress: bool) -> Self {
         Self { body, framing: Framing::default(), call, message_bytes_max, may_compress }
     }
 }
 
-impl<B> HttpBody for Received<B>
+impl<B> HttpBody for RequestBody<B>
 where
     B: HttpBody<Data = Bytes, Error: Into<tonic::codegen::StdError>> + Unpin,
 {
@@ -116,7 +117,7 @@ where
 pub type Interrupt = Pin<Box<dyn Future<Output = Status> + Send>>;
 
 /// The body a service sends. The call counts as handled when its trailers pass.
-pub struct Sent {
+pub struct ResponseBody {
     body: Body,
     framing: Framing,
     /// `None` once nothing of the call is left to count.
@@ -125,7 +126,7 @@ pub struct Sent {
     ended: bool,
 }
 
-impl Sent {
+impl ResponseBody {
     /// Wraps `body`; the first of `interrupts` that is ready while the service has nothing to
     /// send, and has sent whole messages, ends it.
     pub fn new(body: Body, call: Arc<Call>, interrupts: Vec<Interrupt>) -> Self {
@@ -149,7 +150,7 @@ impl Sent {
     }
 }
 
-impl HttpBody for Sent {
+impl HttpBody for ResponseBody {
     type Data = Bytes;
     type Error = Status;
 

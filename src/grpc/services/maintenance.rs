@@ -1,8 +1,11 @@
 //! The Maintenance service.
 
-use super::admission::Flow;
-use super::edge::{Edge, unexpected};
-use super::{current_call, snapshot, status, who};
+use crate::grpc::activity::current_call;
+use crate::grpc::admission::Flow;
+use crate::grpc::context::{GrpcContext, unexpected};
+use crate::grpc::middleware::credentials;
+use crate::grpc::status;
+use crate::grpc::streaming::snapshot;
 use futures_util::Stream;
 use rusd_base::error::Error;
 use rusd_base::failpoint;
@@ -17,7 +20,7 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 /// Maintenance over the node and the reader.
-pub struct Service(pub Arc<Edge>);
+pub struct Service(pub Arc<GrpcContext>);
 
 #[tonic::async_trait]
 impl rpc::maintenance_server::Maintenance for Service {
@@ -25,7 +28,7 @@ impl rpc::maintenance_server::Maintenance for Service {
         &self,
         request: Request<rpc::AlarmRequest>,
     ) -> Result<Response<rpc::AlarmResponse>, Status> {
-        let credentials = who::calls(&request);
+        let credentials = credentials::of(&request);
         let request = request.into_inner();
         let allowed = if request.action == rpc::alarm_request::AlarmAction::Get as i32 {
             self.0.require_user(&credentials).await
@@ -57,7 +60,7 @@ impl rpc::maintenance_server::Maintenance for Service {
         request: Request<rpc::StatusRequest>,
     ) -> Result<Response<rpc::StatusResponse>, Status> {
         if release::since(28) {
-            self.0.require_user(&who::calls(&request)).await?;
+            self.0.require_user(&credentials::of(&request)).await?;
         }
         let raft = self.0.node.raft_status();
         let mut errors = Vec::new();
@@ -106,7 +109,7 @@ impl rpc::maintenance_server::Maintenance for Service {
         request: Request<rpc::HashRequest>,
     ) -> Result<Response<rpc::HashResponse>, Status> {
         self.root_only(&request).await?;
-        let hash = self.blocking(|edge| edge.reads.hash()).await?;
+        let hash = self.blocking(|context| context.reads.hash()).await?;
         Ok(Response::new(rpc::HashResponse { header: self.0.header(), hash }))
     }
 
@@ -117,7 +120,7 @@ impl rpc::maintenance_server::Maintenance for Service {
         self.root_only(&request).await?;
         let asked = request.into_inner().revision;
         let (hash, revision, compact_revision) =
-            self.blocking(move |edge| edge.reads.hash_kv(asked)).await?;
+            self.blocking(move |context| context.reads.hash_kv(asked)).await?;
         let mut header = Some(rpc::ResponseHeader { revision, ..Default::default() });
         self.0.fill(&mut header);
         let hash_revision = match release::minor().has_online_downgrade {
@@ -135,7 +138,7 @@ impl rpc::maintenance_server::Maintenance for Service {
         request: Request<rpc::SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         self.root_only(&request).await?;
-        let identity = self.0.identify(&who::calls(&request)).await?;
+        let identity = self.0.identify(&credentials::of(&request)).await?;
         let user = identity.as_ref().map(|identity| &identity.name);
         let flow = Flow::new(user, request.extensions().get(), b"");
         let permit = self.0.admission().admit_snapshot(flow).await?;
@@ -159,7 +162,7 @@ impl rpc::maintenance_server::Maintenance for Service {
         request: Request<rpc::MoveLeaderRequest>,
     ) -> Result<Response<rpc::MoveLeaderResponse>, Status> {
         current_call::admin_target(|| format!("member {}", MemberId(request.get_ref().target_id)));
-        self.0.require_admin(&who::calls(&request)).await?;
+        self.0.require_admin(&credentials::of(&request)).await?;
         let target = MemberId(request.into_inner().target_id);
         self.0.node.move_leader(target).await?;
         Ok(Response::new(rpc::MoveLeaderResponse::default()))
@@ -171,7 +174,7 @@ impl rpc::maintenance_server::Maintenance for Service {
     ) -> Result<Response<rpc::DowngradeResponse>, Status> {
         let (action, version) = (request.get_ref().action(), &request.get_ref().version);
         current_call::admin_target(|| format!("{} {version}", action.as_str_name()));
-        self.0.require_admin(&who::calls(&request)).await?;
+        self.0.require_admin(&credentials::of(&request)).await?;
         let downgrades = self.0.node.downgrades()?;
         let rpc::DowngradeRequest { action, version } = request.into_inner();
         let version = match DowngradeAction::try_from(action) {
@@ -196,7 +199,7 @@ impl Service {
 
     /// Refuses everyone but root, before 3.6 with etcd's untranslated errors.
     async fn root_only<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        let allowed = self.0.require_admin(&who::calls(request)).await;
+        let allowed = self.0.require_admin(&credentials::of(request)).await;
         let is_translated = release::minor().translates_maintenance;
         allowed.map_err(if is_translated { Status::from } else { status::untranslated })
     }
@@ -204,10 +207,10 @@ impl Service {
     /// Hashes read the whole store: they run on a blocking thread.
     async fn blocking<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&Edge) -> rusd_base::error::Result<T> + Send + 'static,
+        read: impl FnOnce(&GrpcContext) -> rusd_base::error::Result<T> + Send + 'static,
     ) -> Result<T, Status> {
-        let edge = self.0.clone();
-        match threads::blocking(move || read(&edge)).await {
+        let context = self.0.clone();
+        match threads::blocking(move || read(&context)).await {
             Ok(result) => result.map_err(Status::from),
             Err(error) => {
                 tracing::error!(%error, "a hash did not finish");

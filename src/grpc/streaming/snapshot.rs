@@ -4,7 +4,7 @@
 //! before: a slow client costs their memory and no thread. When it goes away the image goes with
 //! its stream.
 
-use super::status;
+use crate::grpc::status;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, Stream, stream};

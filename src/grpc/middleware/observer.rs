@@ -1,7 +1,7 @@
 //! Who gets told about calls, and the one call that its two bodies share.
 
-use super::activity::{Activity, CallRecord};
 use super::traces::Trace;
+use crate::grpc::activity::{Activity, CallRecord};
 use http::HeaderMap;
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::error::Error;
@@ -38,9 +38,9 @@ pub trait Observer: Send + Sync + 'static {
         false
     }
     /// A call is over.
-    fn took(&self, _: &'static Method, _: Took) {}
+    fn took(&self, _: &'static Method, _: CallStats) {}
     /// [`Observer::took`] with the client's address, which is empty if it is not known.
-    fn took_from(&self, method: &'static Method, took: Took, _remote: &str) {
+    fn took_from(&self, method: &'static Method, took: CallStats, _remote: &str) {
         self.took(method, took);
     }
     /// A message of so many bytes came in.
@@ -51,7 +51,7 @@ pub trait Observer: Send + Sync + 'static {
 
 /// How a call went.
 #[derive(Clone, Copy, Debug)]
-pub struct Took {
+pub struct CallStats {
     pub code: Code,
     pub duration: Duration,
     /// Bytes of the messages that came in.
@@ -87,7 +87,7 @@ impl Call {
     }
 
     /// [`Call::start`] for a call from `peer`, which is recorded in `activity`.
-    pub(super) fn start_from(
+    pub(crate) fn start_from(
         observer: Arc<dyn Observer>,
         method: &'static Method,
         trace: Option<Box<Trace>>,
@@ -107,11 +107,11 @@ impl Call {
         Arc::new(call)
     }
 
-    pub(super) fn record(&self) -> Option<&CallRecord> {
+    pub(crate) fn record(&self) -> Option<&CallRecord> {
         self.record.as_ref()
     }
 
-    pub(super) fn is_stream(&self) -> bool {
+    pub(crate) fn is_stream(&self) -> bool {
         self.method.kind != Kind::Unary
     }
 
@@ -169,7 +169,7 @@ impl Call {
             if let Some(came) = self.came {
                 let [received, sent] = self.bytes.each_ref().map(|n| n.load(Ordering::Relaxed));
                 let duration = SystemClock.now().duration_since(came);
-                let took = Took { code, duration, received, sent };
+                let took = CallStats { code, duration, received, sent };
                 self.observer.took_from(self.method, took, self.remote.as_deref().unwrap_or(""));
             }
         }

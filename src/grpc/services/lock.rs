@@ -1,8 +1,8 @@
 //! The Lock service: a key for each who wants the lock, the oldest one holds it (etcd v3.5.17
 //! `server/etcdserver/api/v3lock`, `client/v3/concurrency/mutex.go`).
 
-use super::caller::{Caller, Gone, by_creation, key_of, outliving, prefix_of, row};
-use super::edge::Edge;
+use super::local_client::{Caller, Gone, by_creation, key_of, outliving, prefix_of, row};
+use crate::grpc::context::GrpcContext;
 use bytes::Bytes;
 use rpc::range_request::SortOrder;
 use rpc::request_op::Request as Op;
@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 const SESSION_EXPIRED: &str = "mutex: session is expired";
 
 /// Lock over the other services.
-pub struct Service(pub Arc<Edge>);
+pub struct Service(pub Arc<GrpcContext>);
 
 #[tonic::async_trait]
 impl lockpb::lock_server::Lock for Service {

@@ -1,6 +1,6 @@
 //! Counts gRPC calls for `/metrics`: every counter of a method is found once, at the start.
 
-use super::observer::{Observer, Took};
+use super::observer::{CallStats, Observer};
 use prometheus::{Histogram, IntCounter};
 use rusd_obs::metrics::{GRPC_CODES, metrics};
 use rusd_pb::methods::{self, Kind, Method};
@@ -37,7 +37,7 @@ impl Version {
 }
 
 /// The observer of the client port.
-pub struct Calls {
+pub struct CallMetrics {
     /// By [`Method::index`].
     methods: Vec<Counters>,
     durations: bool,
@@ -53,10 +53,10 @@ pub struct Calls {
     other_versions: OnceLock<Version>,
 }
 
-impl Calls {
+impl CallMetrics {
     /// All series of all methods, at zero; `durations`: those of how long calls take, too. The log
     /// warns of unary calls that take longer than `slow`.
-    pub fn at_zero(durations: bool, slow: Option<Duration>) -> Calls {
+    pub fn at_zero(durations: bool, slow: Option<Duration>) -> CallMetrics {
         let metrics = metrics();
         let methods = methods::served()
             .iter()
@@ -75,7 +75,7 @@ impl Calls {
                 }
             })
             .collect();
-        Calls {
+        CallMetrics {
             methods,
             durations,
             told: tracing::enabled!(tracing::Level::DEBUG),
@@ -95,7 +95,7 @@ impl Calls {
     }
 }
 
-impl Observer for Calls {
+impl Observer for CallMetrics {
     fn client_request(&self, kind: &'static str, version: &str) {
         let version = self.version(version);
         if kind == "unary" { version.unary.inc() } else { version.stream.inc() }
@@ -113,11 +113,11 @@ impl Observer for Calls {
         self.durations || self.told || self.slow.is_some()
     }
 
-    fn took(&self, method: &'static Method, took: Took) {
+    fn took(&self, method: &'static Method, took: CallStats) {
         self.took_from(method, took, "");
     }
 
-    fn took_from(&self, method: &'static Method, took: Took, remote: &str) {
+    fn took_from(&self, method: &'static Method, took: CallStats, remote: &str) {
         if let Some(histogram) = &self.methods[method.index].took {
             histogram.observe(took.duration.as_secs_f64());
         }
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn client_versions_beyond_the_bound_count_as_unknown() {
-        let calls = Calls::at_zero(false, None);
+        let calls = CallMetrics::at_zero(false, None);
         for _ in 0..2 {
             for name in (0..CLIENT_VERSIONS_MAX).map(|number| format!("test-{number}")) {
                 assert_eq!(calls.version(&name).name, name);

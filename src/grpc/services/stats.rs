@@ -1,7 +1,7 @@
 //! rusd's statistics service (`proto/stats.proto`).
 
-use super::edge::Edge;
-use super::who;
+use crate::grpc::context::GrpcContext;
+use crate::grpc::middleware::credentials;
 use rusd_base::threads;
 use rusd_pb::rusdpb::stats_request::Section;
 use rusd_pb::rusdpb::{StatsRequest, StatsResponse, stats_server};
@@ -15,13 +15,13 @@ const WATCHERS_MAX: usize = 4096;
 const REPORTS_MAX: usize = 1;
 
 pub struct Service {
-    edge: Arc<Edge>,
+    context: Arc<GrpcContext>,
     reports: Arc<Semaphore>,
 }
 
 impl Service {
-    pub fn new(edge: Arc<Edge>) -> Service {
-        Service { edge, reports: Arc::new(Semaphore::new(REPORTS_MAX)) }
+    pub fn new(context: Arc<GrpcContext>) -> Service {
+        Service { context, reports: Arc::new(Semaphore::new(REPORTS_MAX)) }
     }
 }
 
@@ -41,8 +41,8 @@ impl stats_server::Stats for Service {
         &self,
         request: Request<StatsRequest>,
     ) -> Result<Response<StatsResponse>, Status> {
-        self.edge.require_admin(&who::calls(&request)).await?;
-        if !self.edge.options.activity.has_statistics() {
+        self.context.require_admin(&credentials::of(&request)).await?;
+        if !self.context.options.activity.has_statistics() {
             return Err(Status::failed_precondition(
                 "the member runs with --call-statistics=false",
             ));
@@ -53,16 +53,16 @@ impl stats_server::Stats for Service {
         let limit = rows(&request, Section::Watchers).min(WATCHERS_MAX);
         let watchers = match limit {
             0 => Default::default(),
-            _ => self.edge.node.watchers(limit).await,
+            _ => self.context.node.watchers(limit).await,
         };
-        let edge = self.edge.clone();
+        let context = self.context.clone();
         let report = threads::blocking(move || {
-            let (_permit, leases) = (permit, edge.node.lease_reader());
-            edge.options.activity.report(|section| rows(&request, section), leases)
+            let (_permit, leases) = (permit, context.node.lease_reader());
+            context.options.activity.report(|section| rows(&request, section), leases)
         });
         let report = report.await.map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(StatsResponse {
-            header: self.edge.header(),
+            header: self.context.header(),
             watchers: watchers.rows,
             watcher_count: watchers.count,
             ..report

@@ -1,9 +1,9 @@
 //! The Election service: a key with a proposal for each candidate, the oldest one leads (etcd
 //! v3.5.17 `server/etcdserver/api/v3election`, `client/v3/concurrency/election.go`).
 
-use super::caller::{Caller, Gone, by_creation, end_of, key_of, outliving, prefix_of, row};
-use super::edge::Edge;
+use super::local_client::{Caller, Gone, by_creation, end_of, key_of, outliving, prefix_of, row};
 use crate::actors::handle::watch::{Notice, Watching};
+use crate::grpc::context::GrpcContext;
 use bytes::Bytes;
 use futures_util::{Stream, stream};
 use prost::Message as _;
@@ -24,7 +24,7 @@ const NOT_LEADER: &str = "election: not leader";
 const NO_LEADER: &str = "election: no leader";
 
 /// Election over the other services.
-pub struct Service(pub Arc<Edge>);
+pub struct Service(pub Arc<GrpcContext>);
 
 #[tonic::async_trait]
 impl electionpb::election_server::Election for Service {

@@ -9,17 +9,17 @@ use tonic::Status;
 
 /// Watches over the time of one read, the wait for its index included, as etcd does
 /// (etcd v3.5.17 `server/etcdserver/v3_server.go` Range, Txn).
-pub(super) struct SlowRead {
+pub(crate) struct SlowRead {
     begun: Instant,
     limit: Duration,
 }
 
 impl SlowRead {
-    pub(super) fn begin(limit: Duration) -> SlowRead {
+    pub(crate) fn begin(limit: Duration) -> SlowRead {
         SlowRead { begun: SystemClock.now(), limit }
     }
 
-    pub(super) fn end<T>(
+    pub(crate) fn end<T>(
         self,
         (name, prefix): (&str, &'static str),
         request: impl FnOnce() -> String,
@@ -49,7 +49,7 @@ impl SlowRead {
 
 /// Makes a range, and notes how long it takes where metrics tell that (etcd v3.6.17
 /// `etcdserver/txn/range.go` Range).
-pub(super) fn timed<T>(range: impl FnOnce() -> Result<T>) -> Result<T> {
+pub(crate) fn timed<T>(range: impl FnOnce() -> Result<T>) -> Result<T> {
     if !release::minor().times_ranges {
         return range();
     }

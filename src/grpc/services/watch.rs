@@ -1,9 +1,11 @@
 //! The Watch service: a client's requests to the hub, the hub's notices to the client.
 
-use super::edge::{Edge, next_request};
-use super::{current_call, status, who};
 use crate::actors::handle::auth::{Credentials, Identity};
 use crate::actors::handle::watch::{EVERY_WATCHER, Notice, Watching};
+use crate::grpc::activity::current_call;
+use crate::grpc::context::{GrpcContext, next_request};
+use crate::grpc::middleware::credentials;
+use crate::grpc::status;
 use bytes::Bytes;
 use futures_util::{Stream, stream};
 use prost::Message as _;
@@ -39,7 +41,7 @@ const EVENT_TAG_BYTES: usize = 1;
 const LAST_PROGRESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Watch over the hub.
-pub struct Service(pub Arc<Edge>);
+pub struct Service(pub Arc<GrpcContext>);
 
 #[tonic::async_trait]
 impl rpc::watch_server::Watch for Service {
@@ -49,7 +51,7 @@ impl rpc::watch_server::Watch for Service {
         &self,
         request: Request<Streaming<rpc::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let credentials = who::calls(&request);
+        let credentials = credentials::of(&request);
         let session = Session::new(self.0.clone(), credentials, request.into_inner());
         let responses = stream::try_unfold(session, async |mut session| {
             let response = session.next().await?;
@@ -92,7 +94,7 @@ enum Creating {
 }
 
 struct Session {
-    edge: Arc<Edge>,
+    context: Arc<GrpcContext>,
     watching: Watching,
     /// Ends when the client has nothing more to ask; its watchers go on.
     requests: Option<Streaming<rpc::WatchRequest>>,
@@ -120,22 +122,22 @@ struct Session {
 
 impl Session {
     fn new(
-        edge: Arc<Edge>,
+        context: Arc<GrpcContext>,
         credentials: Credentials,
         requests: Streaming<rpc::WatchRequest>,
     ) -> Session {
-        let watching = edge.node.watch();
-        let period = jittered(edge.options.watch_progress_interval, watching.number());
+        let watching = context.node.watch();
+        let period = jittered(context.options.watch_progress_interval, watching.number());
         let mut progress_look = tokio::time::interval(period);
         progress_look.reset();
         progress_look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Session {
             credentials,
-            auth_changes: edge.node.auth().map(|auth| auth.changes()),
+            auth_changes: context.node.auth().map(|auth| auth.changes()),
             denied: BTreeSet::new(),
             client: Client::default(),
             end: None,
-            edge,
+            context,
             watching,
             requests: Some(requests),
             unanswered: 0,
@@ -298,13 +300,13 @@ impl Session {
 
     fn response(&self, revision: i64, watch_id: i64) -> rpc::WatchResponse {
         let mut header = rpc::ResponseHeader { revision, ..Default::default() };
-        self.edge.fill_identity(&mut header);
+        self.context.fill_identity(&mut header);
         rpc::WatchResponse { header: Some(header), watch_id, ..Default::default() }
     }
 
     /// Whether the caller may make a watcher, by their token as it is now.
     async fn permit_anew(&self, style: &mut Style) -> rusd_base::error::Result<()> {
-        let Some(authority) = self.edge.authority() else { return Ok(()) };
+        let Some(authority) = self.context.authority() else { return Ok(()) };
         let identity = current_call::identify(&authority, &self.credentials).await?;
         let caller = identity.as_ref().map_or(Caller::default(), Identity::caller);
         let state = authority.view.state();
@@ -318,7 +320,7 @@ impl Session {
         while let Some(Creating::Denied(reason)) = self.creating.front_mut() {
             let cancel_reason = std::mem::take(reason);
             self.creating.pop_front();
-            let response = self.response(self.edge.reads.reader.revision(), NO_WATCHER);
+            let response = self.response(self.context.reads.reader.revision(), NO_WATCHER);
             self.ready.push_back(rpc::WatchResponse {
                 created: true,
                 canceled: true,
@@ -337,7 +339,7 @@ impl Session {
         if let Some(changes) = &mut self.auth_changes {
             changes.mark_unchanged();
         }
-        let Some(authority) = self.edge.authority() else { return };
+        let Some(authority) = self.context.authority() else { return };
         let (mut denied, mut needs_login) = (Vec::new(), false);
         for (&id, style) in &mut self.watchers {
             let predates_auth = style.owner.is_none();
@@ -361,7 +363,7 @@ impl Session {
         for (id, cancel_reason) in denied {
             self.watchers.remove(&id);
             self.ready.retain(|ready| ready.watch_id != id || ready.created);
-            let response = self.response(self.edge.reads.reader.revision(), id);
+            let response = self.response(self.context.reads.reader.revision(), id);
             self.ready.push_back(rpc::WatchResponse { canceled: true, cancel_reason, ..response });
             self.denied.insert(id);
             self.watching.cancel(id);
@@ -377,7 +379,7 @@ impl Session {
     /// notification for each watcher that could not resume exactly without one: its revision is
     /// compacted, or is that of its "created" response, whose events clientv3 would request.
     async fn queue_last_progress(&mut self) {
-        let oldest = self.edge.reads.reader.compact_revision().max(1);
+        let oldest = self.context.reads.reader.compact_revision().max(1);
         let stale = self.watchers.iter().filter(|(_, style)| style.resume_revision < oldest);
         let mut stale: BTreeSet<i64> = stale.map(|(id, _)| *id).collect();
         stale.iter().for_each(|id| self.watching.progress_of(*id));
@@ -426,10 +428,10 @@ impl Session {
         let (events, mut item) = if !style.prev_kv {
             (leading_revisions(&item.events, bytes_max, Event::encoded), item)
         } else if item.events.len() <= PREV_ROWS_INLINE_MAX {
-            (with_prev(&self.edge, &item.events, bytes_max), item)
+            (with_prev(&self.context, &item.events, bytes_max), item)
         } else {
-            let edge = self.edge.clone();
-            let lookup = move || (with_prev(&edge, &item.events, bytes_max), item);
+            let context = self.context.clone();
+            let lookup = move || (with_prev(&context, &item.events, bytes_max), item);
             threads::blocking(lookup).await.map_err(|error| Status::internal(error.to_string()))?
         };
         let count = events.len();
@@ -444,7 +446,7 @@ impl Session {
             self.items.push_front(item);
         }
         if fragment {
-            self.ready.extend(fragments(response, self.edge.message_bytes_max()));
+            self.ready.extend(fragments(response, self.context.message_bytes_max()));
         } else {
             self.ready.push_back(response);
         }
@@ -493,8 +495,8 @@ async fn asked(
 }
 
 /// [`leading_revisions`] with previous values.
-fn with_prev(edge: &Edge, events: &[Arc<Event>], bytes_max: usize) -> Vec<Bytes> {
-    let row_at = |key: &Bytes, revision| edge.reads.reader.previous_row(key, revision);
+fn with_prev(context: &GrpcContext, events: &[Arc<Event>], bytes_max: usize) -> Vec<Bytes> {
+    let row_at = |key: &Bytes, revision| context.reads.reader.previous_row(key, revision);
     leading_revisions(events, bytes_max, |event| event.with_prev(row_at))
 }
 

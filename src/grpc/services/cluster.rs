@@ -1,7 +1,8 @@
 //! The Cluster service.
 
-use super::edge::Edge;
-use super::{current_call, who};
+use crate::grpc::activity::current_call;
+use crate::grpc::context::GrpcContext;
+use crate::grpc::middleware::credentials;
 use rusd_base::error::Error;
 use rusd_base::ids::MemberId;
 use rusd_base::url::{self, Url};
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 /// Cluster over the node.
-pub struct Service(pub Arc<Edge>);
+pub struct Service(pub Arc<GrpcContext>);
 
 #[tonic::async_trait]
 impl rpc::cluster_server::Cluster for Service {
@@ -58,7 +59,7 @@ impl rpc::cluster_server::Cluster for Service {
         &self,
         request: Request<rpc::MemberListRequest>,
     ) -> Result<Response<rpc::MemberListResponse>, Status> {
-        let credentials = who::calls(&request);
+        let credentials = credentials::of(&request);
         if request.into_inner().linearizable {
             self.0.read_index().await?;
         }
@@ -73,7 +74,7 @@ impl rpc::cluster_server::Cluster for Service {
     ) -> Result<Response<rpc::MemberPromoteResponse>, Status> {
         current_call::admin_target(|| format!("member {}", MemberId(request.get_ref().id)));
         self.root_only(&request).await?;
-        let token = who::calls(&request).token;
+        let token = credentials::of(&request).token;
         let id = MemberId(request.into_inner().id);
         let members = self.0.node.cluster()?.promote_member(id, token).await?;
         let header = self.0.header_without_revision();
@@ -94,6 +95,6 @@ fn peer_urls(texts: &[String]) -> Result<Vec<String>, Error> {
 
 impl Service {
     async fn root_only<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        self.0.require_admin(&who::calls(request)).await.map_err(Status::from)
+        self.0.require_admin(&credentials::of(request)).await.map_err(Status::from)
     }
 }

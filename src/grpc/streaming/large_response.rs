@@ -1,9 +1,9 @@
 //! Long answers: they leave in pieces, each made when the client has taken those before it. tonic
 //! would have the whole message encoded before its first byte leaves.
 
-use super::admission::{CHUNK_BYTES, Permit};
 use super::sections::{Apart, Section, Sections, some_rows};
-use super::{status, wire};
+use crate::grpc::admission::{CHUNK_BYTES, Permit};
+use crate::grpc::{status, wire};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;

@@ -3,10 +3,9 @@
 //! A proposal may be applied after its client has gone. With an audit log it is therefore followed
 //! to its end on a task of its own, so that its line has the real result.
 
-use super::activity::{CallRecord, WritePlan, admin_target, result_of_proposal};
-use super::current_call;
-use super::observer::Call;
+use super::{CallRecord, WritePlan, admin_target, current_call, result_of_proposal};
 use crate::actors::handle::{Answer, NodeHandle};
+use crate::grpc::middleware::observer::Call;
 use futures_util::FutureExt as _;
 use rusd_base::error::Result;
 use rusd_mvcc::Reader;
@@ -25,7 +24,7 @@ const ORPHANS_MAX: usize = 1024;
 static ORPHANS: Semaphore = Semaphore::const_new(ORPHANS_MAX);
 
 /// Proposes `entry` for the current call.
-pub(super) fn propose<'a>(
+pub(crate) fn propose<'a>(
     node: &'a NodeHandle,
     reader: &Reader,
     entry: rpc::InternalRaftRequest,

@@ -22,7 +22,7 @@ const OP_DELETE_RANGE: u32 = 3;
 const OP_TXN: u32 = 4;
 
 /// A part of an encoded message.
-pub(super) enum Section {
+pub(crate) enum Section {
     Encoded(BytesMut),
     /// Each a field with this number.
     Rows(u32, std::vec::IntoIter<Bytes>),
@@ -32,11 +32,11 @@ pub(super) enum Section {
 
 /// The parts of an encoded message, in their order.
 #[derive(Default)]
-pub(super) struct Sections(pub(super) VecDeque<Section>);
+pub(crate) struct Sections(pub(super) VecDeque<Section>);
 
 impl Sections {
     /// Those of an answer whose rows are in `listing`.
-    pub(super) fn listed(answer: rpc::RangeResponse, listing: Arc<Mutex<Listing>>) -> Sections {
+    pub(crate) fn listed(answer: rpc::RangeResponse, listing: Arc<Mutex<Listing>>) -> Sections {
         let mut sections = Sections::default();
         // Fields go in the order of their numbers, as always: the header, the rows, the rest.
         let header = rpc::RangeResponse { header: answer.header, ..Default::default() };
@@ -71,7 +71,7 @@ impl Sections {
 }
 
 /// An answer that may be long.
-pub(super) trait Apart: Message + Default {
+pub(crate) trait Apart: Message + Default {
     /// Encodes all but the rows.
     fn apart(self, into: &mut Sections);
 }
@@ -132,7 +132,7 @@ impl Apart for rpc::TxnResponse {
 
 /// The next of these rows, as fields with a number: as many as fit into so many bytes, and one at
 /// least.
-pub(super) fn some_rows(field: u32, rows: &mut std::vec::IntoIter<Bytes>, bytes: usize) -> Bytes {
+pub(crate) fn some_rows(field: u32, rows: &mut std::vec::IntoIter<Bytes>, bytes: usize) -> Bytes {
     let mut piece = BytesMut::with_capacity(bytes);
     while let Some(row) = rows.as_slice().first()
         && (piece.is_empty() || piece.len() + bytes_field::encoded_len(field, row) <= bytes)

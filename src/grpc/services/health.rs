@@ -1,6 +1,6 @@
 //! The standard health service. Like etcd, it knows one service: the whole server, "".
 
-use super::edge::Edge;
+use crate::grpc::context::GrpcContext;
 use futures_util::{Stream, StreamExt, stream};
 use pb::health_check_response::ServingStatus;
 use rusd_pb::health as pb;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio_stream::wrappers::WatchStream;
 use tonic::{Request, Response, Status};
 
-pub struct Service(pub Arc<Edge>);
+pub struct Service(pub Arc<GrpcContext>);
 
 #[tonic::async_trait]
 impl pb::health_server::Health for Service {

@@ -2,10 +2,12 @@
 //! this kind go through a client inside the process. What those services check, credentials
 //! included, they check for it.
 
-use super::edge::Edge;
-use super::{current_call, kv, lease, who};
+use super::{kv, lease};
 use crate::actors::handle::auth::Credentials;
 use crate::actors::handle::watch::{Notice, Watching};
+use crate::grpc::activity::current_call;
+use crate::grpc::context::GrpcContext;
+use crate::grpc::middleware::credentials;
 use bytes::Bytes;
 use prost::Message as _;
 use rpc::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -30,7 +32,7 @@ use tonic::{Code, Request, Status};
 const SESSION_TTL: i64 = 60;
 
 pub(super) struct Caller {
-    edge: Arc<Edge>,
+    context: Arc<GrpcContext>,
     credentials: Credentials,
 }
 
@@ -73,13 +75,13 @@ fn through_client(status: Status) -> Status {
 
 impl Caller {
     /// The caller of `request`, and what it asks.
-    pub(super) fn of<T>(edge: &Arc<Edge>, request: Request<T>) -> (Caller, T) {
-        let credentials = who::calls(&request);
-        (Caller { edge: edge.clone(), credentials }, request.into_inner())
+    pub(super) fn of<T>(context: &Arc<GrpcContext>, request: Request<T>) -> (Caller, T) {
+        let credentials = credentials::of(&request);
+        (Caller { context: context.clone(), credentials }, request.into_inner())
     }
 
     fn asks<T>(&self, message: T) -> Request<T> {
-        Request::from_parts(MetadataMap::new(), who::same(&self.credentials), message)
+        Request::from_parts(MetadataMap::new(), credentials::same(&self.credentials), message)
     }
 
     /// The lease of the caller's session: `lease`, or a new one for 0.
@@ -88,7 +90,7 @@ impl Caller {
             return Ok(lease);
         }
         let request = self.asks(rpc::LeaseGrantRequest { ttl: SESSION_TTL, id: 0 });
-        let granted = lease::Service(self.edge.clone()).lease_grant(request).await;
+        let granted = lease::Service(self.context.clone()).lease_grant(request).await;
         Ok(granted.map_err(through_client)?.into_inner().id)
     }
 
@@ -112,7 +114,7 @@ impl Caller {
             |ops: Vec<Op>| ops.into_iter().map(|op| rpc::RequestOp { request: Some(op) }).collect();
         let (success, failure) = (ops(success), ops(failure));
         let txn = self.asks(rpc::TxnRequest { compare: vec![compare], success, failure });
-        let answer = kv::Service(self.edge.clone()).whole_txn(txn).await;
+        let answer = kv::Service(self.context.clone()).whole_txn(txn).await;
         answer.map(|(answer, _)| answer).map_err(through_client)
     }
 
@@ -121,7 +123,7 @@ impl Caller {
         &self,
         range: rpc::RangeRequest,
     ) -> Result<(rpc::ResponseHeader, Option<KeyValue>), Status> {
-        let answer = kv::Service(self.edge.clone()).whole_range(self.asks(range)).await;
+        let answer = kv::Service(self.context.clone()).whole_range(self.asks(range)).await;
         let answer = answer.map_err(through_client)?;
         let row = first_row(&answer)?;
         Ok((answer.header.unwrap_or_default(), row))
@@ -129,7 +131,7 @@ impl Caller {
 
     pub(super) async fn delete(&self, key: Bytes) -> Result<Option<rpc::ResponseHeader>, Status> {
         let request = self.asks(rpc::DeleteRangeRequest { key, ..Default::default() });
-        let answer = kv::Service(self.edge.clone()).delete_range(request).await;
+        let answer = kv::Service(self.context.clone()).delete_range(request).await;
         Ok(answer.map_err(through_client)?.into_inner().header)
     }
 
@@ -154,14 +156,14 @@ impl Caller {
     }
 
     fn open_watch(&self) -> Watching {
-        let watching = self.edge.node.watch();
+        let watching = self.context.node.watch();
         current_call::record(|record| watching.set_client(record.client()));
         watching
     }
 
     /// Whether the caller may still read a key: permissions change while it observes.
     pub(super) async fn may_read(&self, key: &Bytes) -> bool {
-        if self.edge.authority().is_none() {
+        if self.context.authority().is_none() {
             return true;
         }
         let key = key.clone();
@@ -191,7 +193,7 @@ impl Caller {
         loop {
             let notice = tokio::select! {
                 notice = watching.next() => notice,
-                () = self.edge.node.state().lifecycle.stops_serving(CallKind::Replicated) => {
+                () = self.context.node.state().lifecycle.stops_serving(CallKind::Replicated) => {
                     return Err(Error::Unhealthy.into());
                 }
             };
@@ -209,7 +211,7 @@ impl Caller {
     /// A header with this member's identity at a revision.
     pub(super) fn header_at(&self, revision: i64) -> rpc::ResponseHeader {
         let mut header = rpc::ResponseHeader { revision, ..Default::default() };
-        self.edge.fill_identity(&mut header);
+        self.context.fill_identity(&mut header);
         header
     }
 }

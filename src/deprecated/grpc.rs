@@ -1,0 +1,82 @@
+//! The former modules of `rusd::grpc`, and methods that its services no longer use.
+
+/// Former modules and names of `rusd::grpc`.
+pub mod paths {
+    pub use {calls::Calls, edge::Edge};
+
+    pub mod access {}
+
+    pub mod auth {
+        pub use crate::grpc::services::auth::Service;
+    }
+
+    pub mod calls {
+        pub use crate::grpc::middleware::metrics::CallMetrics as Calls;
+    }
+
+    pub mod cluster {
+        pub use crate::grpc::services::cluster::Service;
+    }
+
+    pub mod edge {
+        pub use crate::grpc::context::{
+            GrpcContext as Edge, GrpcOptions, Reads, next_request, unexpected,
+        };
+    }
+
+    pub mod election {
+        pub use crate::grpc::services::election::Service;
+    }
+
+    pub mod health {
+        pub use crate::grpc::services::health::Service;
+    }
+
+    pub mod kv {
+        pub use crate::grpc::services::kv::Service;
+    }
+
+    pub mod layer {
+        pub use crate::grpc::middleware::{
+            CallHead as Head, intercept as guard, read_head, run_call as watch_over,
+        };
+    }
+
+    pub mod lease {
+        pub use crate::grpc::services::lease::Service;
+    }
+
+    pub mod lock {
+        pub use crate::grpc::services::lock::Service;
+    }
+
+    pub mod maintenance {
+        pub use crate::grpc::services::maintenance::Service;
+    }
+
+    pub mod messages {
+        pub use crate::grpc::middleware::bodies::{
+            Framing, Interrupt, RequestBody as Received, ResponseBody as Sent,
+        };
+    }
+
+    pub mod observer {
+        pub use crate::grpc::middleware::observer::{Call, CallStats as Took, Observer};
+    }
+
+    pub mod snapshot {
+        pub use crate::grpc::streaming::snapshot::messages;
+    }
+
+    pub mod stats {
+        pub use crate::grpc::services::stats::Service;
+    }
+
+    pub mod watch {
+        pub use crate::grpc::services::watch::Service;
+    }
+
+    pub mod who {
+        pub use crate::grpc::middleware::credentials::of as calls;
+    }
+}

@@ -1,0 +1,123 @@
+//! The services of the client port, one file each, and the routing of a call to them.
+
+pub mod auth;
+pub mod cluster;
+pub mod election;
+pub mod health;
+pub mod kv;
+pub mod lease;
+mod local_client;
+pub mod lock;
+pub mod maintenance;
+pub mod stats;
+pub mod watch;
+
+use super::context::{GrpcContext, GrpcOptions, Reads};
+use super::middleware::{self, bodies::ResponseBody};
+use super::streaming::large_response;
+use super::{port, status};
+use crate::actors::handle::NodeHandle;
+use bytes::Bytes;
+use hyper::body::Incoming;
+use rusd_cluster::lifecycle::Lifecycle;
+use rusd_pb::etcdserverpb::{
+    auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer,
+    lease_server::LeaseServer, maintenance_server::MaintenanceServer, watch_server::WatchServer,
+};
+use rusd_pb::{health::health_server::HealthServer, rusdpb::stats_server::StatsServer};
+use rusd_pb::{v3electionpb::election_server::ElectionServer, v3lockpb::lock_server::LockServer};
+use std::sync::Arc;
+use tonic::codec::CompressionEncoding;
+use tonic::codegen::{Service as _, StdError};
+
+/// All services of the client port, with the middleware around them. Other methods get
+/// `Unimplemented`.
+#[derive(Clone)]
+pub struct Services(Arc<Servers>);
+
+struct Servers {
+    context: Arc<GrpcContext>,
+    kv: KvServer<kv::Service>,
+    watch: WatchServer<watch::Service>,
+    lease: LeaseServer<lease::Service>,
+    cluster: ClusterServer<cluster::Service>,
+    maintenance: MaintenanceServer<maintenance::Service>,
+    auth: AuthServer<auth::Service>,
+    lock: LockServer<lock::Service>,
+    election: ElectionServer<election::Service>,
+    health: HealthServer<health::Service>,
+    stats: StatsServer<stats::Service>,
+}
+
+impl Services {
+    /// Creates the services of a node and its store.
+    pub fn new(node: NodeHandle, reads: Arc<Reads>, options: GrpcOptions) -> Self {
+        let context = Arc::new(GrpcContext::new(node, reads, options));
+        macro_rules! serve {
+            ($server:ident, $service:expr) => {
+                $server::new($service(context.clone()))
+                    .accept_compressed(CompressionEncoding::Gzip)
+                    .send_compressed(CompressionEncoding::Gzip)
+                    // The middleware rejects larger messages first, with grpc-go's text.
+                    .max_decoding_message_size(context.message_bytes_max())
+                    .max_encoding_message_size(usize::MAX)
+            };
+        }
+        Self(Arc::new(Servers {
+            kv: serve!(KvServer, kv::Service),
+            watch: serve!(WatchServer, watch::Service),
+            lease: serve!(LeaseServer, lease::Service),
+            cluster: serve!(ClusterServer, cluster::Service),
+            maintenance: serve!(MaintenanceServer, maintenance::Service),
+            auth: serve!(AuthServer, auth::Service),
+            lock: serve!(LockServer, lock::Service),
+            election: serve!(ElectionServer, election::Service),
+            health: serve!(HealthServer, health::Service),
+            stats: serve!(StatsServer, stats::Service::new),
+            context,
+        }))
+    }
+
+    pub fn message_bytes_max(&self) -> usize {
+        self.0.context.message_bytes_max()
+    }
+
+    pub fn is_auth_enabled(&self) -> bool {
+        self.0.context.authority().is_some()
+    }
+
+    pub async fn call<B>(&self, request: http::Request<B>) -> http::Response<ResponseBody>
+    where
+        B: http_body::Body<Data = Bytes, Error: Into<StdError>> + Send + Unpin + 'static,
+    {
+        let servers = &*self.0;
+        middleware::intercept(&servers.context, request, |method, request| async move {
+            let response = match method.service {
+                "etcdserverpb.KV" => servers.kv.clone().call(request),
+                "etcdserverpb.Watch" => servers.watch.clone().call(request),
+                "etcdserverpb.Lease" => servers.lease.clone().call(request),
+                "etcdserverpb.Cluster" => servers.cluster.clone().call(request),
+                "etcdserverpb.Maintenance" => servers.maintenance.clone().call(request),
+                "etcdserverpb.Auth" => servers.auth.clone().call(request),
+                "v3lockpb.Lock" => servers.lock.clone().call(request),
+                "v3electionpb.Election" => servers.election.clone().call(request),
+                "grpc.health.v1.Health" => servers.health.clone().call(request),
+                "rusdpb.Stats" => servers.stats.clone().call(request),
+                other => return status::unknown_service(other).into_http(),
+            };
+            let Ok(response) = response.await;
+            large_response::sent_in_pieces(response)
+        })
+        .await
+    }
+}
+
+impl port::Calls for Services {
+    async fn answer(&self, request: http::Request<Incoming>) -> http::Response<ResponseBody> {
+        self.call(request).await
+    }
+
+    async fn redirects(&self) {
+        self.0.context.node.state().lifecycle.wait_for(Lifecycle::redirects_clients).await;
+    }
+}
