@@ -1,5 +1,12 @@
 //! The former modules of `rusd::grpc`, and methods that its services no longer use.
 
+use crate::actors::handle::auth::Credentials;
+use crate::grpc::context::GrpcContext;
+use rusd_base::error::Error;
+use rusd_pb::etcdserverpb as rpc;
+use rusd_state::apply::Reply;
+use tonic::Status;
+
 /// Former modules and names of `rusd::grpc`.
 pub mod paths {
     pub use {calls::Calls, edge::Edge};
@@ -19,9 +26,8 @@ pub mod paths {
     }
 
     pub mod edge {
-        pub use crate::grpc::context::{
-            GrpcContext as Edge, GrpcOptions, Reads, next_request, unexpected,
-        };
+        pub use crate::grpc::context::{GrpcContext as Edge, GrpcOptions, Reads};
+        pub use crate::grpc::services::{next_request, unexpected};
     }
 
     pub mod election {
@@ -78,5 +84,41 @@ pub mod paths {
 
     pub mod who {
         pub use crate::grpc::middleware::credentials::of as calls;
+    }
+}
+
+#[doc(hidden)]
+impl GrpcContext {
+    #[deprecated = "set the revision of `header()` to 0"]
+    pub fn header_without_revision(&self) -> Option<rpc::ResponseHeader> {
+        self.header().map(|header| rpc::ResponseHeader { revision: 0, ..header })
+    }
+
+    #[deprecated = "the services check their callers"]
+    pub async fn require_user(&self, credentials: &Credentials) -> Result<(), Error> {
+        self.permit_user(credentials).await.map(drop)
+    }
+
+    #[deprecated = "the services check their callers"]
+    pub async fn require_admin(&self, credentials: &Credentials) -> Result<(), Error> {
+        self.permit_admin(credentials).await.map(drop)
+    }
+
+    #[deprecated = "use `propose_by` without an identity"]
+    pub fn propose(
+        &self,
+        request: rpc::InternalRaftRequest,
+    ) -> impl Future<Output = Result<Reply, Status>> + Send {
+        self.propose_by(None, request)
+    }
+
+    #[deprecated = "use `identify` and `propose_by`"]
+    pub fn propose_as(
+        &self,
+        credentials: &Credentials,
+        request: rpc::InternalRaftRequest,
+    ) -> impl Future<Output = Result<Reply, Status>> + Send {
+        let request = Box::new(request);
+        async move { self.propose_by(self.identify(credentials).await?, *request).await }
     }
 }

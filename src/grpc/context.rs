@@ -1,35 +1,41 @@
-//! What every service shares: the node, the reader, the options and the response headers.
+//! What the handlers share: response headers, the checks of a caller, and the way to Raft.
+//!
+//! DEVIATION: with authentication enabled, leases and members need a user, and alarms, compaction
+//! and moving the leader need root, in every emulated version. etcd requires that since 3.5.33.
 
-use super::activity::{Activity, current_call, proposal};
+use super::activity::{Activity, FinishOnDrop, PendingWrite, current_call};
 use super::admission::Admission;
-use super::middleware::observer::Observer;
-use super::middleware::traces::Tracer;
+use super::middleware::{observer::Observer, traces::Tracer};
 use super::validate;
-use crate::actors::handle::NodeHandle;
+use crate::actors::handle::auth::{Credentials, Identity};
+use crate::actors::handle::{AuthClient, NodeHandle};
+use futures_util::FutureExt as _;
 use rusd_base::clock::{Clock as _, SystemClock};
-use rusd_base::error::{Error, Result};
+use rusd_base::error::Error;
 use rusd_base::limits::GRPC_OVERHEAD_BYTES;
 use rusd_mvcc::Reader;
 use rusd_obs::metrics::metrics;
 use rusd_pb::etcdserverpb as rpc;
 use rusd_state::apply::{self, QuotaReader, Reply};
+use rusd_state::auth::{Access, Caller};
 use rusd_storage::image::Image;
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tonic::{Code, Status, Streaming};
+use tonic::Status;
 
-/// The store as the edge reads it.
+/// Read access to the store.
 pub struct Reads {
     pub reader: Reader,
     pub quota: QuotaReader,
     /// Begins an image of the store as etcd's database file; blocks a moment.
-    pub image: Box<dyn Fn() -> std::result::Result<Box<dyn Image>, String> + Send + Sync>,
+    pub image: Box<dyn Fn() -> Result<Box<dyn Image>, String> + Send + Sync>,
 }
 
 impl Reads {
     /// Hash of the keys up to `rev` (0: now): the hash, the current and the compacted revision.
-    pub fn hash_kv(&self, rev: i64) -> Result<(u32, i64, i64)> {
+    pub fn hash_kv(&self, rev: i64) -> Result<(u32, i64, i64), Error> {
         let begin = SystemClock.now();
         let hash = self.reader.hash_kv(rev);
         metrics().hash_rev_duration.observe(begin.elapsed().as_secs_f64());
@@ -37,7 +43,7 @@ impl Reads {
     }
 
     /// Hash of the whole backend.
-    pub fn hash(&self) -> Result<u32> {
+    pub fn hash(&self) -> Result<u32, Error> {
         let begin = SystemClock.now();
         let hash = self.reader.hash();
         metrics().hash_duration.observe(begin.elapsed().as_secs_f64());
@@ -45,7 +51,7 @@ impl Reads {
     }
 }
 
-/// What the caller decides about the edge.
+/// The settings of the services.
 #[derive(Clone)]
 pub struct GrpcOptions {
     /// Largest raft request in bytes; a received message may be `GRPC_OVERHEAD_BYTES` larger.
@@ -59,17 +65,17 @@ pub struct GrpcOptions {
     pub election_timeout: Duration,
     /// A read that takes longer is worth a warning (etcd: `--experimental-warning-apply-duration`).
     pub slow_read: Duration,
-    /// Draws a candidate lease id; the edge clears the sign bit and draws again on 0.
+    /// Draws a candidate lease id; LeaseGrant clears the sign bit and draws again on 0.
     pub lease_ids: Arc<dyn Fn() -> u64 + Send + Sync>,
-    /// How often watchers that want it are told of progress when there are no events.
+    /// How often watchers that want it get a progress notification when there are no events.
     pub watch_progress_interval: Duration,
-    /// Gets the calls counted.
+    /// Counts the calls.
     pub observer: Arc<dyn Observer>,
     /// The statistics and the audit log.
     pub activity: Arc<Activity>,
-    /// Makes spans of the calls, if somebody collects them.
+    /// Exports spans of the calls, if tracing is enabled.
     pub tracer: Option<Arc<Tracer>>,
-    /// What `grpc.health.v1` answers for the whole server; a dropped sender freezes it.
+    /// The status in `grpc.health.v1` for the whole server; a dropped sender freezes it.
     pub serving: watch::Receiver<bool>,
 }
 
@@ -77,12 +83,10 @@ pub struct GrpcOptions {
 pub struct GrpcContext {
     pub node: NodeHandle,
     pub reads: Arc<Reads>,
-    /// The caller's choices.
     pub options: GrpcOptions,
 }
 
 impl GrpcContext {
-    /// Joins the parts.
     pub fn new(node: NodeHandle, reads: Arc<Reads>, options: GrpcOptions) -> Self {
         Self { node, reads, options }
     }
@@ -96,53 +100,139 @@ impl GrpcContext {
         self.options.max_request_bytes.saturating_add(GRPC_OVERHEAD_BYTES)
     }
 
-    /// Fills in cluster, member and term; a revision that apply left at 0 becomes the current one.
-    pub fn fill(&self, header: &mut Option<rpc::ResponseHeader>) {
-        let header = header.get_or_insert_default();
-        self.fill_identity(header);
-        if header.revision == 0 {
-            header.revision = self.reads.reader.revision();
-        }
+    /// A header with this member's ids and term.
+    pub(super) fn header_at(&self, revision: i64) -> rpc::ResponseHeader {
+        let (cluster_id, member_id) = (self.node.cluster_id().0, self.node.member_id().0);
+        let raft_term = self.node.raft_status().term;
+        rpc::ResponseHeader { cluster_id, member_id, revision, raft_term }
     }
 
     /// A header at the current revision.
     pub fn header(&self) -> Option<rpc::ResponseHeader> {
-        let mut header = None;
-        self.fill(&mut header);
-        header
+        Some(self.header_at(self.reads.reader.revision()))
     }
 
-    /// A header without revision, as the Cluster service answers.
-    pub fn header_without_revision(&self) -> Option<rpc::ResponseHeader> {
-        let mut header = rpc::ResponseHeader::default();
-        self.fill_identity(&mut header);
-        Some(header)
+    /// Fills in cluster, member and term; a revision that apply left at 0 becomes the current one.
+    pub fn fill(&self, header: &mut Option<rpc::ResponseHeader>) {
+        *header = match header.map_or(0, |header| header.revision) {
+            0 => self.header(),
+            revision => Some(self.header_at(revision)),
+        };
     }
 
-    /// Fills in all but the revision.
-    pub(super) fn fill_identity(&self, header: &mut rpc::ResponseHeader) {
-        header.cluster_id = self.node.cluster_id().0;
-        header.member_id = self.node.member_id().0;
-        header.raft_term = self.node.raft_status().term;
+    /// Users and tokens, while authentication is enabled.
+    pub(super) fn enabled_auth(&self) -> Option<Cow<'_, AuthClient>> {
+        self.node.auth().filter(|auth| auth.view.is_enabled())
     }
 
-    /// Refuses what does not fit into the space quota, after raising this member's alarm, before
-    /// any other check (etcd v3.5.17 `api/v3rpc/quota.go`).
-    pub async fn check_quota(&self, cost: u64) -> std::result::Result<(), Status> {
+    /// The caller's identity; `None` for an anonymous call, and while authentication is disabled.
+    pub async fn identify(&self, credentials: &Credentials) -> Result<Option<Identity>, Error> {
+        let Some(auth) = self.enabled_auth() else { return Ok(None) };
+        current_call::identify(&auth, credentials).await
+    }
+
+    /// Like [`Self::identify`], but also rejects a caller who fails `check`.
+    pub(super) async fn authorize(
+        &self,
+        credentials: &Credentials,
+        check: impl FnOnce(&AuthClient, &Caller<'_>) -> Result<(), Error>,
+    ) -> Result<Option<Identity>, Error> {
+        let Some(auth) = self.enabled_auth() else { return Ok(None) };
+        let identity = current_call::identify(&auth, credentials).await?;
+        check(&auth, &identity.as_ref().map_or(Caller::default(), Identity::caller))?;
+        Ok(identity)
+    }
+
+    /// Rejects an anonymous call.
+    pub(crate) async fn permit_user(
+        &self,
+        credentials: &Credentials,
+    ) -> Result<Option<Identity>, Error> {
+        let Some(auth) = self.enabled_auth() else { return Ok(None) };
+        current_call::identify(&auth, credentials).await?.ok_or(Error::UserEmpty).map(Some)
+    }
+
+    /// Rejects a caller who lacks the root role.
+    pub(crate) async fn permit_admin(
+        &self,
+        credentials: &Credentials,
+    ) -> Result<Option<Identity>, Error> {
+        self.authorize(credentials, |auth, caller| auth.view.state().permit_admin(caller)).await
+    }
+
+    /// Rejects a caller who may not read this range.
+    pub async fn permit_range(
+        &self,
+        credentials: &Credentials,
+        range: &rpc::RangeRequest,
+    ) -> Result<Option<Identity>, Error> {
+        self.authorize(credentials, |auth, caller| {
+            auth.view.state().permit(caller, Access::Read, &range.key, &range.range_end)
+        })
+        .await
+    }
+
+    /// Rejects a caller who lacks a permission for a compare or an operation of `txn`.
+    pub(super) async fn permit_operations(
+        &self,
+        credentials: &Credentials,
+        txn: &rpc::TxnRequest,
+    ) -> Result<Option<Identity>, Error> {
+        self.authorize(credentials, |auth, caller| {
+            apply::permit_txn(&auth.view.state(), &auth.leases, caller, txn)
+        })
+        .await
+    }
+
+    /// Rejects a write transaction for its permissions or for NOSPACE where apply would not: apply
+    /// must agree with members of other versions. If users or roles change before the transaction
+    /// is applied, apply rejects it by the returned identity's revision.
+    pub async fn permit_txn(
+        &self,
+        credentials: &Credentials,
+        entry: &rpc::InternalRaftRequest,
+    ) -> Result<Option<Identity>, Error> {
+        // etcd checks the token, then the size, and the rest when it applies.
+        let identity = self.identify(credentials).await?;
+        let Some(txn) = &entry.txn else { return Ok(identity) };
+        self.check_size(entry)?;
+        if self.is_full() && apply::txn_cost(txn) > 0 {
+            return Err(Error::NoSpace);
+        }
+        if let Ok(identity) = self.permit_operations(credentials, txn).await {
+            return Ok(identity);
+        }
+        // This member's roles may be stale; a rejection must not be.
+        self.read_index().await?;
+        self.permit_operations(credentials, txn).await
+    }
+
+    /// Rejects the result of a read if users or roles have changed since its caller was permitted
+    /// (etcd v3.5.17 `v3_server.go` doSerialize).
+    pub fn require_unchanged_auth(&self, identity: &Option<Identity>) -> Result<(), Error> {
+        let Some((identity, auth)) = identity.as_ref().zip(self.node.auth()) else { return Ok(()) };
+        if identity.revision != 0 && identity.revision != auth.view.revision() {
+            return Err(Error::AuthOldRevision);
+        }
+        Ok(())
+    }
+
+    /// Rejects a request that exceeds the space quota, and raises this member's alarm. It comes
+    /// before any other check (etcd v3.5.17 `api/v3rpc/quota.go`).
+    pub async fn check_quota(&self, cost: u64) -> Result<(), Status> {
         if cost > 0 && !self.node.state().disk.status().needed.is_empty() {
             return Err(Error::NoSpace.into());
         }
         if cost == 0 || self.reads.quota.fits(cost) {
             return Ok(());
         }
-        let alarm = rpc::AlarmType::Nospace as i32;
-        let member_id = self.node.member_id().0;
+        let (member_id, alarm) = (self.node.member_id().0, rpc::AlarmType::Nospace as i32);
         // Raising it again would only make the log longer.
         if !self.node.alarms().contains(&rpc::AlarmMember { member_id, alarm }) {
             let action = rpc::alarm_request::AlarmAction::Activate as i32;
             let raise = rpc::AlarmRequest { action, member_id, alarm };
-            let request = rpc::InternalRaftRequest { alarm: Some(raise), ..Default::default() };
-            if let Err(status) = self.propose(request).await {
+            let entry = rpc::InternalRaftRequest { alarm: Some(raise), ..Default::default() };
+            if let Err(status) = self.propose_by(None, entry).await {
                 tracing::warn!(error = %status.message(), "failed to raise the NOSPACE alarm");
             }
         }
@@ -151,55 +241,53 @@ impl GrpcContext {
 
     /// Whether some member has raised the NOSPACE alarm.
     pub fn is_full(&self) -> bool {
-        let nospace = rpc::AlarmType::Nospace as i32;
-        self.node.alarms().iter().any(|raised| raised.alarm == nospace)
+        self.node.alarms().iter().any(|raised| raised.alarm() == rpc::AlarmType::Nospace)
     }
 
-    /// Checks the size and proposes. Not an `async fn`, as an entry takes 1.4 KB: its future, and
-    /// those around it once more each, would hold one until the answer.
-    pub fn propose(
+    /// Rejects an entry that is too large for the Raft log.
+    pub fn check_size(&self, entry: &rpc::InternalRaftRequest) -> Result<(), Error> {
+        validate::raft_request_size(entry, self.node.member_id(), self.options.max_request_bytes)
+    }
+
+    /// Checks the size of `entry`, proposes it in the caller's name, and waits until it is applied.
+    ///
+    /// Not an `async fn`: its future, and each one around it, would hold the entry's 1.4 KB.
+    pub fn propose_by(
         &self,
-        mut request: rpc::InternalRaftRequest,
-    ) -> impl Future<Output = std::result::Result<Reply, Status>> + Send {
-        let proposed = self.check_size(&request).map(|()| {
-            // Behind the check: what is added has the length of a key, and the caller did not send
-            // it.
-            if let Some(txn) = &mut request.txn {
+        identity: Option<Identity>,
+        mut entry: rpc::InternalRaftRequest,
+    ) -> impl Future<Output = Result<Reply, Status>> + Send {
+        if let Some(identity) = identity {
+            let header = entry.header.get_or_insert_default();
+            header.username = identity.name.as_ref().to_owned();
+            header.auth_revision = identity.revision;
+        }
+        let proposal = self.check_size(&entry).map(|()| {
+            // After the check: it adds the length of a key, which the caller did not send.
+            if let Some(txn) = &mut entry.txn {
                 apply::seal_txn(txn);
             }
-            proposal::propose(&self.node, &self.reads.reader, request)
+            let (reply, write) = match PendingWrite::begin(&self.node, &self.reads.reader, &entry) {
+                // The audit log needs the result even if the client goes away.
+                Some(write) if write.is_audited() => {
+                    let (node, entry) = (self.node.clone(), Box::new(entry));
+                    let proposal =
+                        async move { write.end(&node, node.propose(*entry).await) }.boxed();
+                    (FinishOnDrop(Some(proposal)).boxed(), None)
+                }
+                write => (self.node.propose(entry), write),
+            };
+            // Not an `async` block, which would hold both twice while the call waits.
+            current_call::raft_wait(reply).map(move |reply| match write {
+                Some(write) => write.end(&self.node, reply),
+                None => reply,
+            })
         });
-        async { proposed?.await.map_err(Status::from) }
+        async { proposal?.await.map_err(Status::from) }
     }
 
     /// Waits until this member has applied all that was committed before the call.
-    pub(super) fn read_index(&self) -> impl Future<Output = Result<()>> + Send {
+    pub(super) fn read_index(&self) -> impl Future<Output = Result<(), Error>> + Send {
         current_call::raft_wait(self.node.linearizable_read_notify())
     }
-
-    /// Refuses what is too large for the log.
-    pub fn check_size(&self, request: &rpc::InternalRaftRequest) -> Result<()> {
-        let (member, max) = (self.node.member_id(), self.options.max_request_bytes);
-        validate::raft_request_size(request, member, max)
-    }
-}
-
-/// The status for a reply that does not belong to its request: a bug of this server.
-pub fn unexpected(reply: &Reply) -> Status {
-    tracing::error!(?reply, "a request was answered with another request's reply");
-    Status::internal("etcdserver: unexpected reply")
-}
-
-/// The next request of a client's stream. One that ends because it cannot be read is counted, one
-/// whose client goes is not (etcd v3.5.17 `v3rpc/util.go` isClientCtxErr).
-pub async fn next_request<T>(
-    requests: &mut Streaming<T>,
-    api: &'static str,
-) -> std::result::Result<Option<T>, Status> {
-    requests.message().await.inspect_err(|error| {
-        use Code::*;
-        if ![Cancelled, DeadlineExceeded, Unavailable, Unknown].contains(&error.code()) {
-            metrics().stream_failures.with_label_values(&["receive", api]).inc();
-        }
-    })
 }

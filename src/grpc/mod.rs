@@ -9,12 +9,10 @@ pub mod activity;
 pub mod admission;
 pub(crate) mod context;
 pub(crate) mod middleware;
-mod permissions;
 pub mod port;
 pub(crate) mod services;
 pub mod status;
 pub(crate) mod streaming;
-mod txn_precheck;
 pub mod validate;
 
 #[cfg(test)]

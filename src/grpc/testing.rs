@@ -1,4 +1,4 @@
-//! A node and a store for tests of the edge.
+//! A node and a store for tests of the services.
 
 use super::activity::{Activity, ActivityConfig};
 use super::admission::{Admission, AdmissionConfig};

@@ -1,11 +1,10 @@
-//! The edge as a client sees it: real HTTP/2 on a loopback port, a fake node behind.
+//! The services as a client sees them: real HTTP/2 on a loopback port, a fake node behind.
 
 use super::admission::Flow;
 use super::context::GrpcContext;
 use super::middleware::bodies::ResponseBody;
 use super::testing::{FakeNode, Notes, QUOTA, admission, options, reads};
 use super::{Services, middleware, status};
-use crate::actors::handle::auth::Credentials;
 use crate::actors::watch_hub::tests::{World, compaction};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -146,11 +145,10 @@ async fn put_proposes_and_errors_keep_code_and_text() {
 
 /// An entry takes 1.4 KB, and 1,000 calls may wait at once.
 #[tokio::test]
-async fn who_waits_for_a_proposal_does_not_hold_the_entry() {
+async fn proposal_future_does_not_hold_the_entry() {
     let node = Arc::new(FakeNode::default());
     let context = GrpcContext::new(node, reads(), options(Arc::default()));
-    let credentials = Credentials::default();
-    let proposed = context.propose_as(&credentials, rpc::InternalRaftRequest::default());
+    let proposed = context.propose_by(None, rpc::InternalRaftRequest::default());
     assert!(size_of_val(&proposed) < 256, "{}", size_of_val(&proposed));
 }
 

@@ -5,10 +5,10 @@
 //! call, as in the v2 API, the functions here do nothing.
 
 use super::{CallRecord, Phase};
+use crate::actors::handle::AuthClient;
 use crate::actors::handle::auth::{Credentials, Identity};
-use crate::actors::handle::{Answer, AuthClient};
 use crate::grpc::middleware::observer::Call;
-use futures_util::future::Either;
+use futures_util::future::{BoxFuture, Either};
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::error::Result;
 use rusd_obs::busy;
@@ -54,10 +54,10 @@ pub(crate) fn admin_target(target: impl FnOnce() -> String) {
 
 /// Authenticates the caller, and records the user.
 pub(crate) async fn identify(
-    authority: &AuthClient,
+    auth: &AuthClient,
     credentials: &Credentials,
 ) -> Result<Option<Identity>> {
-    let identity = authority.identify(credentials).await?;
+    let identity = auth.identify(credentials).await?;
     if let Some(identity) = &identity {
         record(|record| record.set_user(&identity.name));
     }
@@ -114,7 +114,7 @@ impl Drop for RaftTimer {
 }
 
 /// Times a proposal or a read index. One that is ready at once reads no clock.
-pub(crate) fn raft_wait<T>(mut wait: Answer<'_, T>) -> impl Future<Output = T> {
+pub(crate) fn raft_wait<T>(mut wait: BoxFuture<'_, T>) -> impl Future<Output = T> {
     let mut timer = None;
     poll_fn(move |cx| {
         let polled = wait.as_mut().poll(cx);

@@ -2,17 +2,16 @@
 //!
 //! Each call has a [`CallRecord`], which its handler fills in through `current_call.rs`. When the
 //! call ends, the record goes to the member's [`Activity`]. A write to keys or leases is audited
-//! earlier, when its proposal ends (`proposal.rs`).
+//! earlier, when its proposal ends (`pending_write.rs`).
 
 mod audit_rules;
-pub(crate) mod current_call;
+pub(super) mod current_call;
 mod member;
-pub(super) mod proposal;
+mod pending_write;
 mod record;
 pub(super) mod slow_read;
 mod write_plan;
 
-pub(super) use audit_rules::{admin_target, result_of_proposal};
 pub use member::{Activity, ActivityConfig};
+pub(super) use pending_write::{FinishOnDrop, PendingWrite};
 pub(super) use record::{CallRecord, Phase};
-pub(super) use write_plan::WritePlan;

@@ -1,13 +1,12 @@
 //! Times reads: etcd's warning about slow ones, and its histograms.
 
 use rusd_base::clock::{Clock as _, SystemClock};
-use rusd_base::error::Result;
 use rusd_base::release;
 use rusd_obs::metrics::metrics;
 use std::time::{Duration, Instant};
 use tonic::Status;
 
-/// Watches over the time of one read, the wait for its index included, as etcd does
+/// Times one read, the wait for its index included, as etcd does
 /// (etcd v3.5.17 `server/etcdserver/v3_server.go` Range, Txn).
 pub(crate) struct SlowRead {
     begun: Instant,
@@ -23,12 +22,12 @@ impl SlowRead {
         self,
         (name, prefix): (&str, &'static str),
         request: impl FnOnce() -> String,
-        answer: &std::result::Result<T, Status>,
+        result: &Result<T, Status>,
         response: impl FnOnce(&T) -> String,
     ) {
-        let took = SystemClock.now().duration_since(self.begun);
+        let took = self.begun.elapsed();
         if release::minor().times_requests {
-            let labels = [name, success(answer)];
+            let labels = [name, success(result)];
             metrics().request_duration.with_label_values(&labels).observe(took.as_secs_f64());
         }
         if took <= self.limit {
@@ -40,28 +39,27 @@ impl SlowRead {
             "expected-duration" = ?self.limit,
             prefix,
             request = %request(),
-            response = answer.as_ref().map_or_else(|_| String::new(), response),
-            error = answer.as_ref().err().map(Status::message),
+            response = result.as_ref().map_or_else(|_| String::new(), response),
+            error = result.as_ref().err().map(Status::message),
             "apply request took too long"
         );
     }
 }
 
-/// Makes a range, and notes how long it takes where metrics tell that (etcd v3.6.17
+/// Reads a range, and times it if the emulated version has that metric (etcd v3.6.17
 /// `etcdserver/txn/range.go` Range).
-pub(crate) fn timed<T>(range: impl FnOnce() -> Result<T>) -> Result<T> {
+pub(crate) fn timed<T, E>(range: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
     if !release::minor().times_ranges {
         return range();
     }
     let begun = SystemClock.now();
-    let answer = range();
-    let took = SystemClock.now().duration_since(begun);
-    let labels = [success(&answer)];
-    metrics().range_duration.with_label_values(&labels).observe(took.as_secs_f64());
-    answer
+    let result = range();
+    let seconds = begun.elapsed().as_secs_f64();
+    metrics().range_duration.with_label_values(&[success(&result)]).observe(seconds);
+    result
 }
 
-/// As metrics name it.
-fn success<T, E>(answer: &std::result::Result<T, E>) -> &'static str {
-    if answer.is_ok() { "true" } else { "false" }
+/// The value of the `success` label.
+fn success<T, E>(result: &Result<T, E>) -> &'static str {
+    if result.is_ok() { "true" } else { "false" }
 }

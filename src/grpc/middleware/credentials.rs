@@ -1,35 +1,31 @@
-//! Who makes a call, by its headers and its connection. It is found out once, before the service
-//! gets the request, and travels with it.
+//! Reads a call's credentials from its metadata and its connection, once, and attaches them to the
+//! request.
 
 use crate::actors::handle::auth::Credentials;
-use http::{Extensions, HeaderMap};
+use http::HeaderMap;
 use rusd_pb::methods::{Kind, Method};
 use rusd_transport::app::PeerInfo;
 use std::sync::Arc;
 use tonic::Request;
 
-/// Metadata with a token; what etcd's gateway makes of an HTTP header comes second.
+/// Metadata keys with a token. etcd's gateway makes the second from the HTTP header.
 const TOKEN_NAMES: [&str; 2] = ["token", "authorization"];
-/// How HTTP clients begin the value of that header.
+/// The prefix that HTTP clients put before the token.
 const BEARER: &str = "Bearer ";
 /// Metadata of calls that come through a gateway, whose certificate is not the caller's.
 const GATEWAY: &str = "grpcgateway-accept";
 
-/// Notes in a request who makes it. While authentication is off nobody asks, unless the call may
-/// outlive the moment in which it is turned on.
-pub(crate) fn note<B>(request: &mut http::Request<B>, method: &Method, is_auth_enabled: bool) {
-    if is_auth_enabled || may_last(method) {
-        let credentials = tell(request.headers(), request.extensions().get::<PeerInfo>());
+/// Attaches its credentials to `request`. While authentication is disabled, only streams, locks
+/// and elections need them: they may still be running when it is enabled.
+pub(super) fn attach<B>(request: &mut http::Request<B>, method: &Method, is_auth_enabled: bool) {
+    let may_last = method.kind != Kind::Unary || !method.service.starts_with("etcdserverpb.");
+    if is_auth_enabled || may_last {
+        let credentials = parse(request.headers(), request.extensions().get());
         request.extensions_mut().insert(credentials);
     }
 }
 
-/// Streams, locks and elections.
-fn may_last(method: &Method) -> bool {
-    method.kind != Kind::Unary || !method.service.starts_with("etcdserverpb.")
-}
-
-fn tell(headers: &HeaderMap, peer: Option<&PeerInfo>) -> Credentials {
+fn parse(headers: &HeaderMap, peer: Option<&PeerInfo>) -> Credentials {
     let token = TOKEN_NAMES.iter().find_map(|name| headers.get(*name));
     if let Some(value) = token {
         let value = String::from_utf8_lossy(value.as_bytes());
@@ -42,25 +38,17 @@ fn tell(headers: &HeaderMap, peer: Option<&PeerInfo>) -> Credentials {
     Credentials { token: None, common_name: peer.map(name) }
 }
 
-/// Who makes `request`; nobody if it does not say.
+/// The credentials of `request`; empty for an anonymous call.
 pub fn of<T>(request: &Request<T>) -> Credentials {
     request.extensions().get::<Credentials>().cloned().unwrap_or_default()
-}
-
-/// What another request carries that is made in the same name.
-pub(crate) fn same(credentials: &Credentials) -> Extensions {
-    let mut extensions = Extensions::new();
-    extensions.insert(credentials.clone());
-    extensions
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use rusd_pb::methods::{Lookup, find};
-    use tonic::metadata::MetadataMap;
 
-    fn parse(
+    fn parsed(
         headers: &[(&'static str, &str)],
         peer: Option<PeerInfo>,
     ) -> (Option<String>, Option<String>) {
@@ -68,7 +56,7 @@ mod tests {
         for (name, value) in headers {
             map.append(*name, value.parse().unwrap());
         }
-        let found = tell(&map, peer.as_ref());
+        let found = parse(&map, peer.as_ref());
         (found.token.map(String::from), found.common_name.map(|name| name.to_string()))
     }
 
@@ -79,20 +67,20 @@ mod tests {
             let common_name = common_name.map(Arc::from);
             Some(PeerInfo { common_name, tls, addr: "".into() })
         };
-        assert_eq!(parse(&[], None), (None, None));
-        assert_eq!(parse(&[("token", "a.1"), ("token", "b.2")], None), (some("a.1"), None));
-        assert_eq!(parse(&[("authorization", "a"), ("token", "b")], None), (some("b"), None));
-        assert_eq!(parse(&[("authorization", "Bearer a.b.c")], None), (some("a.b.c"), None));
-        assert_eq!(parse(&[("token", "")], peer(Some("cn"), true)), (some(""), None));
-        assert_eq!(parse(&[], peer(Some("cn"), true)), (None, some("cn")));
-        assert_eq!(parse(&[], peer(None, true)), (None, some("")));
-        assert_eq!(parse(&[], peer(None, false)), (None, None));
-        assert_eq!(parse(&[(GATEWAY, "*/*")], peer(Some("cn"), true)), (None, None));
+        assert_eq!(parsed(&[], None), (None, None));
+        assert_eq!(parsed(&[("token", "a.1"), ("token", "b.2")], None), (some("a.1"), None));
+        assert_eq!(parsed(&[("authorization", "a"), ("token", "b")], None), (some("b"), None));
+        assert_eq!(parsed(&[("authorization", "Bearer a.b.c")], None), (some("a.b.c"), None));
+        assert_eq!(parsed(&[("token", "")], peer(Some("cn"), true)), (some(""), None));
+        assert_eq!(parsed(&[], peer(Some("cn"), true)), (None, some("cn")));
+        assert_eq!(parsed(&[], peer(None, true)), (None, some("")));
+        assert_eq!(parsed(&[], peer(None, false)), (None, None));
+        assert_eq!(parsed(&[(GATEWAY, "*/*")], peer(Some("cn"), true)), (None, None));
     }
 
     #[test]
-    fn nobody_looks_before_it_matters() {
-        for (path, is_auth_enabled, noted) in [
+    fn credentials_are_attached_only_if_they_may_be_needed() {
+        for (path, is_auth_enabled, is_attached) in [
             ("/etcdserverpb.KV/Put", false, false),
             ("/etcdserverpb.KV/Put", true, true),
             ("/etcdserverpb.Watch/Watch", false, true),
@@ -101,11 +89,9 @@ mod tests {
             let Lookup::Found(method) = find(path) else { panic!("{path}") };
             let mut request = http::Request::new(());
             request.headers_mut().insert("token", "a.1".parse().unwrap());
-            note(&mut request, method, is_auth_enabled);
-            let (parts, ()) = request.into_parts();
-            let request = Request::from_parts(MetadataMap::new(), parts.extensions, ());
-            let token = of(&request).token;
-            assert_eq!(token.is_some(), noted, "{path}");
+            attach(&mut request, method, is_auth_enabled);
+            let token = of(&Request::from_http(request)).token;
+            assert_eq!(token.is_some(), is_attached, "{path}");
         }
     }
 }

@@ -93,7 +93,7 @@ where
         record.end(status.code(), || status.clone());
         return refused(status);
     }
-    credentials::note(&mut request, method, context.authority().is_some());
+    credentials::attach(&mut request, method, context.enabled_auth().is_some());
     let mut interrupts: Vec<Interrupt> = Vec::new();
     if method.kind != Kind::Unary && requires_leader(request.headers()) {
         interrupts

@@ -1,36 +1,31 @@
 //! The Auth service: logins, and requests about users and roles, which go through the log.
 
-use crate::actors::handle::AuthClient;
-use crate::actors::handle::auth::Credentials;
+use super::{RpcResult, unexpected};
 use crate::grpc::activity::current_call;
-use crate::grpc::context::{GrpcContext, unexpected};
+use crate::grpc::context::GrpcContext;
 use crate::grpc::middleware::credentials;
+use futures_util::future::BoxFuture;
 use rusd_base::error::Error;
 use rusd_pb::etcdserverpb as rpc;
 use rusd_state::apply::{AuthReply, Reply};
-use std::borrow::Cow;
-use std::pin::Pin;
 use std::sync::Arc;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 /// Auth over the node.
 pub struct Service(pub Arc<GrpcContext>);
 
-/// A request that goes through the log as it is, and its answer.
+/// Proposes a request as it is, and returns its response.
 macro_rules! propose {
     ($service:expr, $request:expr, $field:ident, $reply:ident) => {{
-        let credentials = credentials::of(&$request);
-        let entry = rpc::InternalRaftRequest {
-            $field: Some($request.into_inner()),
-            ..rpc::InternalRaftRequest::default()
+        let identity = $service.0.identify(&credentials::of(&$request)).await?;
+        let $field = Some($request.into_inner());
+        let entry = rpc::InternalRaftRequest { $field, ..Default::default() };
+        let reply = $service.0.propose_by(identity, entry).await?;
+        let Reply::Auth(AuthReply::$reply(mut response)) = reply else {
+            return Err(unexpected(&reply));
         };
-        match $service.propose(&credentials, entry).await? {
-            AuthReply::$reply(mut response) => {
-                $service.0.fill(&mut response.header);
-                Ok(Response::new(response))
-            }
-            other => Err(unexpected(&Reply::Auth(other))),
-        }
+        $service.0.fill(&mut response.header);
+        Ok(Response::new(response))
     }};
 }
 
@@ -40,7 +35,7 @@ macro_rules! through_the_log {
         fn $method<'a, 'f>(
             &'a self,
             request: Request<rpc::$request>,
-        ) -> Pin<Box<dyn Future<Output = Result<Response<rpc::$response>, Status>> + Send + 'f>>
+        ) -> BoxFuture<'f, RpcResult<rpc::$response>>
         where
             'a: 'f,
             Self: 'f,
@@ -51,64 +46,10 @@ macro_rules! through_the_log {
 }
 
 impl Service {
-    async fn propose(
-        &self,
-        credentials: &Credentials,
-        entry: rpc::InternalRaftRequest,
-    ) -> Result<AuthReply, Status> {
-        match self.0.propose_as(credentials, entry).await? {
-            Reply::Auth(reply) => Ok(reply),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    fn authority(&self) -> Result<Cow<'_, AuthClient>, Status> {
-        self.0.node.auth().ok_or_else(|| Status::from(Error::AuthNotEnabled))
-    }
-
-    /// A log entry never holds a password in clear.
-    async fn hash(&self, password: &mut String) -> Result<String, Status> {
-        let password = std::mem::take(password);
-        self.authority()?.hash_password(password).await.map_err(Status::from)
-    }
-
-    /// Checks the password and has the login logged, until nothing about users changes in between.
-    async fn log_in(
-        &self,
-        request: &rpc::AuthenticateRequest,
-    ) -> Result<rpc::AuthenticateResponse, Status> {
-        let authority = self.authority()?;
-        loop {
-            let checked = authority.check_password(&request.name, request.password.clone());
-            let checked_revision = checked.await.map_err(|error| {
-                if error != Error::AuthNotEnabled {
-                    tracing::warn!(user = %request.name, "invalid authentication was requested");
-                }
-                Status::from(error)
-            })?;
-            let authenticate = rpc::InternalAuthenticateRequest {
-                name: request.name.clone(),
-                simple_token: authority.token_seed()?,
-                ..rpc::InternalAuthenticateRequest::default()
-            };
-            let entry = rpc::InternalRaftRequest {
-                authenticate: Some(authenticate),
-                ..rpc::InternalRaftRequest::default()
-            };
-            let (mut response, revision) =
-                match self.propose(&Credentials::default(), entry).await? {
-                    AuthReply::Authenticate { response, revision } => (response, revision),
-                    other => return Err(unexpected(&Reply::Auth(other))),
-                };
-            let signed = authority.sign(&request.name, revision).await?;
-            if let Some(token) = signed {
-                response.token = token;
-            }
-            if authority.view.revision() == checked_revision {
-                return Ok(response);
-            }
-            tracing::info!("revision when password checked became stale; retrying");
-        }
+    /// Takes the password out of a request and hashes it: a log entry never holds one in clear.
+    async fn hash(&self, password: &mut String) -> Result<String, Error> {
+        let auth = self.0.node.auth().ok_or(Error::AuthNotEnabled)?;
+        auth.hash_password(std::mem::take(password)).await
     }
 }
 
@@ -138,18 +79,43 @@ impl rpc::auth_server::Auth for Service {
     async fn authenticate(
         &self,
         request: Request<rpc::AuthenticateRequest>,
-    ) -> Result<Response<rpc::AuthenticateResponse>, Status> {
-        current_call::admin_target(|| format!("user {}", request.get_ref().name));
+    ) -> RpcResult<rpc::AuthenticateResponse> {
+        let rpc::AuthenticateRequest { name, password } = request.into_inner();
+        current_call::admin_target(|| format!("user {name}"));
         self.0.read_index().await?;
-        let mut response = self.log_in(request.get_ref()).await?;
-        self.0.fill(&mut response.header);
-        Ok(Response::new(response))
+        let auth = self.0.node.auth().ok_or(Error::AuthNotEnabled)?;
+        // Until no user or role changes between the check of the password and the login's entry.
+        loop {
+            let checked_at = auth.check_password(&name, password.clone()).await;
+            if checked_at.is_err_and(|error| error != Error::AuthNotEnabled) {
+                tracing::warn!(user = %name, "invalid authentication was requested");
+            }
+            let checked_at = checked_at?;
+            let authenticate = Some(rpc::InternalAuthenticateRequest {
+                name: name.clone(),
+                simple_token: auth.token_seed()?,
+                ..Default::default()
+            });
+            let entry = rpc::InternalRaftRequest { authenticate, ..Default::default() };
+            let reply = self.0.propose_by(None, entry).await?;
+            let Reply::Auth(AuthReply::Authenticate { mut response, revision }) = reply else {
+                return Err(unexpected(&reply));
+            };
+            if let Some(token) = auth.sign(&name, revision).await? {
+                response.token = token;
+            }
+            if auth.view.revision() == checked_at {
+                self.0.fill(&mut response.header);
+                return Ok(Response::new(response));
+            }
+            tracing::info!("revision when password checked became stale; retrying");
+        }
     }
 
     async fn user_add(
         &self,
         mut request: Request<rpc::AuthUserAddRequest>,
-    ) -> Result<Response<rpc::AuthUserAddResponse>, Status> {
+    ) -> RpcResult<rpc::AuthUserAddResponse> {
         let user = request.get_mut();
         if user.options.is_some_and(|options| options.no_password) {
             user.password.clear();
@@ -162,7 +128,7 @@ impl rpc::auth_server::Auth for Service {
     async fn user_change_password(
         &self,
         mut request: Request<rpc::AuthUserChangePasswordRequest>,
-    ) -> Result<Response<rpc::AuthUserChangePasswordResponse>, Status> {
+    ) -> RpcResult<rpc::AuthUserChangePasswordResponse> {
         let user = request.get_mut();
         if !user.password.is_empty() {
             user.hashed_password = self.hash(&mut user.password).await?;

@@ -2,10 +2,11 @@
 //! v3.5.17 `server/etcdserver/api/v3election`, `client/v3/concurrency/election.go`).
 
 use super::local_client::{Caller, Gone, by_creation, end_of, key_of, outliving, prefix_of, row};
+use super::{RpcResult, RpcStream};
 use crate::actors::handle::watch::{Notice, Watching};
 use crate::grpc::context::GrpcContext;
 use bytes::Bytes;
-use futures_util::{Stream, stream};
+use futures_util::stream;
 use prost::Message as _;
 use rpc::range_request::SortOrder;
 use rpc::request_op::Request as Op;
@@ -14,7 +15,6 @@ use rusd_pb::etcdserverpb as rpc;
 use rusd_pb::mvccpb::{self, KeyValue};
 use rusd_pb::v3electionpb as electionpb;
 use std::collections::VecDeque;
-use std::pin::Pin;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
@@ -31,7 +31,7 @@ impl electionpb::election_server::Election for Service {
     async fn campaign(
         &self,
         request: Request<electionpb::CampaignRequest>,
-    ) -> Result<Response<electionpb::CampaignResponse>, Status> {
+    ) -> RpcResult<electionpb::CampaignResponse> {
         let (caller, request) = Caller::of(&self.0, request);
         outliving(|gone| campaign(caller, request, gone)).await.map(Response::new)
     }
@@ -39,7 +39,7 @@ impl electionpb::election_server::Election for Service {
     async fn proclaim(
         &self,
         request: Request<electionpb::ProclaimRequest>,
-    ) -> Result<Response<electionpb::ProclaimResponse>, Status> {
+    ) -> RpcResult<electionpb::ProclaimResponse> {
         let (caller, request) = Caller::of(&self.0, request);
         let leader = request.leader.ok_or_else(|| Status::unknown(MISSING_LEADER_KEY))?;
         let lease = caller.session(leader.lease).await?;
@@ -50,7 +50,7 @@ impl electionpb::election_server::Election for Service {
     async fn leader(
         &self,
         request: Request<electionpb::LeaderRequest>,
-    ) -> Result<Response<electionpb::LeaderResponse>, Status> {
+    ) -> RpcResult<electionpb::LeaderResponse> {
         let (caller, request) = Caller::of(&self.0, request);
         let oldest = by_creation(&prefix_of(&request.name), SortOrder::Ascend);
         let (header, kv) = caller.first(oldest).await?;
@@ -58,13 +58,12 @@ impl electionpb::election_server::Election for Service {
         Ok(Response::new(electionpb::LeaderResponse { header: Some(header), kv }))
     }
 
-    type ObserveStream =
-        Pin<Box<dyn Stream<Item = Result<electionpb::LeaderResponse, Status>> + Send>>;
+    type ObserveStream = RpcStream<electionpb::LeaderResponse>;
 
     async fn observe(
         &self,
         request: Request<electionpb::LeaderRequest>,
-    ) -> Result<Response<Self::ObserveStream>, Status> {
+    ) -> RpcResult<Self::ObserveStream> {
         let (caller, request) = Caller::of(&self.0, request);
         let observer = Observer {
             caller,
@@ -82,7 +81,7 @@ impl electionpb::election_server::Election for Service {
     async fn resign(
         &self,
         request: Request<electionpb::ResignRequest>,
-    ) -> Result<Response<electionpb::ResignResponse>, Status> {
+    ) -> RpcResult<electionpb::ResignResponse> {
         let (caller, request) = Caller::of(&self.0, request);
         let leader = request.leader.ok_or_else(|| Status::unknown(MISSING_LEADER_KEY))?;
         caller.session(leader.lease).await?;
@@ -179,7 +178,7 @@ impl Observer {
                     if !self.caller.may_read(&event.key).await {
                         return None;
                     }
-                    return Some(told(self.caller.header_at(*revision), kv_of(&event)?));
+                    return Some(told(self.caller.context.header_at(*revision), kv_of(&event)?));
                 }
                 None => self.news = events_of(watching).await?,
             }
@@ -202,7 +201,7 @@ impl Observer {
                 if !self.caller.may_read(&event.key).await {
                     return None;
                 }
-                return Some((self.caller.header_at(event.mod_revision), kv_of(event)?));
+                return Some((self.caller.context.header_at(event.mod_revision), kv_of(event)?));
             }
         }
     }

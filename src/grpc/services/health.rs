@@ -1,10 +1,10 @@
 //! The standard health service. Like etcd, it knows one service: the whole server, "".
 
+use super::{RpcResult, RpcStream};
 use crate::grpc::context::GrpcContext;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{StreamExt, stream};
 use pb::health_check_response::ServingStatus;
 use rusd_pb::health as pb;
-use std::pin::Pin;
 use std::sync::Arc;
 use tokio_stream::wrappers::WatchStream;
 use tonic::{Request, Response, Status};
@@ -16,19 +16,19 @@ impl pb::health_server::Health for Service {
     async fn check(
         &self,
         request: Request<pb::HealthCheckRequest>,
-    ) -> Result<Response<pb::HealthCheckResponse>, Status> {
+    ) -> RpcResult<pb::HealthCheckResponse> {
         if !request.into_inner().service.is_empty() {
             return Err(Status::not_found("unknown service"));
         }
         Ok(Response::new(answer(*self.0.options.serving.borrow())))
     }
 
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<pb::HealthCheckResponse, Status>> + Send>>;
+    type WatchStream = RpcStream<pb::HealthCheckResponse>;
 
     async fn watch(
         &self,
         request: Request<pb::HealthCheckRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    ) -> RpcResult<Self::WatchStream> {
         if !request.into_inner().service.is_empty() {
             let unknown = pb::HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() };
             let once = stream::once(async move { Ok(unknown) });

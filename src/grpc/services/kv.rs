@@ -1,35 +1,36 @@
 //! The KV service. Each handler validates, authenticates, is admitted, executes and responds.
 //! Validation comes first because clients see etcd's errors in that order.
 
+use super::{RpcResult, RpcStream, unexpected};
 use crate::actors::handle::auth::{Credentials, Identity};
 use crate::grpc::activity::current_call;
 use crate::grpc::activity::slow_read::{SlowRead, timed};
 use crate::grpc::admission::{CHUNK_BYTES, Flow, Permit};
-use crate::grpc::context::{GrpcContext, unexpected};
+use crate::grpc::context::GrpcContext;
 use crate::grpc::middleware::credentials;
 use crate::grpc::streaming::{large_response, range_stream};
 use crate::grpc::{validate, wire};
-use futures_util::Stream;
 use prost::Message as _;
 use rpc::request_op::Request as Op;
-use rusd_base::error::{Error, Result};
+use rusd_base::error::Error;
+use rusd_base::{release, threads};
 use rusd_mvcc::{Listed, RangeDelivery, ReadCost, Reader};
 use rusd_pb::etcdserverpb as rpc;
 use rusd_state::apply::{self, Reply, describe, estimate};
 use rusd_transport::app::PeerInfo;
-use std::pin::Pin;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 /// KV over the node and the reader.
 pub struct Service(pub Arc<GrpcContext>);
 
-/// What the head of a call says about its client.
-struct Client {
-    credentials: Credentials,
-    peer: Option<PeerInfo>,
+/// The client of a call.
+#[derive(Default)]
+pub(super) struct Client {
+    pub credentials: Credentials,
+    pub peer: Option<PeerInfo>,
     /// The response is to be compressed.
-    wants_gzip: bool,
+    pub wants_gzip: bool,
 }
 
 impl Client {
@@ -47,10 +48,7 @@ impl Client {
 
 #[tonic::async_trait]
 impl rpc::kv_server::Kv for Service {
-    async fn range(
-        &self,
-        request: Request<rpc::RangeRequest>,
-    ) -> std::result::Result<Response<rpc::RangeResponse>, Status> {
+    async fn range(&self, request: Request<rpc::RangeRequest>) -> RpcResult<rpc::RangeResponse> {
         let (client, request) = Client::split(request);
         // The length of a compressed message precedes it, so all of it is in memory.
         let delivery = match client.wants_gzip {
@@ -61,21 +59,20 @@ impl rpc::kv_server::Kv for Service {
             (Listed::Whole(response), permit) => {
                 large_response::whole(response, permit, client.wants_gzip)
             }
-            (Listed::Long(listing), permit) => {
-                let mut response = listing.response().clone();
+            (Listed::Long(cursor), permit) => {
+                let mut response = cursor.response().clone();
                 self.0.fill(&mut response.header);
-                large_response::listed(response, listing, permit, client.wants_gzip)
+                large_response::listed(response, cursor, permit, client.wants_gzip)
             }
         }
     }
 
-    type RangeStreamStream =
-        Pin<Box<dyn Stream<Item = std::result::Result<rpc::RangeStreamResponse, Status>> + Send>>;
+    type RangeStreamStream = RpcStream<rpc::RangeStreamResponse>;
 
     async fn range_stream(
         &self,
         request: Request<rpc::RangeRequest>,
-    ) -> std::result::Result<Response<Self::RangeStreamStream>, Status> {
+    ) -> RpcResult<Self::RangeStreamStream> {
         let (client, request) = Client::split(request);
         record_key("range", &request.key, &request.range_end);
         validate::range_stream(&request)?;
@@ -88,7 +85,7 @@ impl rpc::kv_server::Kv for Service {
         let chunk_bytes = self.0.options.max_request_bytes as u64;
         let flow = client.flow(&identity, &request.key);
         let delivery = RangeDelivery::Streamed { chunk_bytes };
-        let mut cost = self.estimate_range(&flow, &request, delivery).await?;
+        let mut cost = self.estimate(&flow, &request, range_cost(delivery)).await?;
         // Never small: even a short stream pins storage between its messages.
         cost.memory_bytes = cost.memory_bytes.max(CHUNK_BYTES + 1);
         let permit = self.0.admission().admit_read(flow, cost).await?;
@@ -104,10 +101,7 @@ impl rpc::kv_server::Kv for Service {
         Ok(response)
     }
 
-    async fn put(
-        &self,
-        request: Request<rpc::PutRequest>,
-    ) -> std::result::Result<Response<rpc::PutResponse>, Status> {
+    async fn put(&self, request: Request<rpc::PutRequest>) -> RpcResult<rpc::PutResponse> {
         let (client, request) = Client::split(request);
         record_key("put", &request.key, b"");
         let bytes = apply::put_cost(&request);
@@ -115,7 +109,7 @@ impl rpc::kv_server::Kv for Service {
         validate::put(&request)?;
         let identity = self.0.identify(&client.credentials).await?;
         if self.0.is_full() {
-            Box::pin(self.0.refuse_if_full(request.clone())).await?;
+            Box::pin(self.reject_if_full(request.clone())).await?;
         }
 
         let flow = client.flow(&identity, &request.key);
@@ -123,10 +117,8 @@ impl rpc::kv_server::Kv for Service {
         let permit = self.0.admission().admit_write(flow, bytes, previous).await?;
 
         let entry = rpc::InternalRaftRequest { put: Some(request), ..Default::default() };
-        let mut response = match self.0.propose_by(identity, entry).await? {
-            Reply::Put(response) => response,
-            other => return Err(unexpected(&other)),
-        };
+        let reply = self.0.propose_by(identity, entry).await?;
+        let Reply::Put(mut response) = reply else { return Err(unexpected(&reply)) };
 
         self.0.fill(&mut response.header);
         large_response::whole(response, permit, client.wants_gzip)
@@ -135,7 +127,7 @@ impl rpc::kv_server::Kv for Service {
     async fn delete_range(
         &self,
         request: Request<rpc::DeleteRangeRequest>,
-    ) -> std::result::Result<Response<rpc::DeleteRangeResponse>, Status> {
+    ) -> RpcResult<rpc::DeleteRangeResponse> {
         let (client, request) = Client::split(request);
         record_key("delete", &request.key, &request.range_end);
         validate::delete_range(&request)?;
@@ -146,85 +138,43 @@ impl rpc::kv_server::Kv for Service {
         let permit = self.0.admission().admit_write(flow, 0, deleted).await?;
 
         let entry = rpc::InternalRaftRequest { delete_range: Some(request), ..Default::default() };
-        let mut response = match self.0.propose_by(identity, entry).await? {
-            Reply::DeleteRange(response) => response,
-            other => return Err(unexpected(&other)),
-        };
+        let reply = self.0.propose_by(identity, entry).await?;
+        let Reply::DeleteRange(mut response) = reply else { return Err(unexpected(&reply)) };
 
         self.0.fill(&mut response.header);
         large_response::whole(response, permit, client.wants_gzip)
     }
 
-    async fn txn(
-        &self,
-        request: Request<rpc::TxnRequest>,
-    ) -> std::result::Result<Response<rpc::TxnResponse>, Status> {
-        let wants_gzip = wire::compresses(request.metadata());
-        let (response, permit) = self.whole_txn(request).await?;
-        large_response::whole(response, permit, wants_gzip)
+    async fn txn(&self, request: Request<rpc::TxnRequest>) -> RpcResult<rpc::TxnResponse> {
+        let (client, request) = Client::split(request);
+        let (response, permit) = self.execute_txn(&client, request).await?;
+        large_response::whole(response, permit, client.wants_gzip)
     }
 
     async fn compact(
         &self,
         request: Request<rpc::CompactionRequest>,
-    ) -> std::result::Result<Response<rpc::CompactionResponse>, Status> {
-        let credentials = credentials::of(&request);
+    ) -> RpcResult<rpc::CompactionResponse> {
         current_call::admin_target(|| format!("revision {}", request.get_ref().revision));
-        self.0.require_admin(&credentials).await?;
-        let request = request.into_inner();
-        let request = rpc::InternalRaftRequest { compaction: Some(request), ..Default::default() };
-        match self.0.propose_as(&credentials, request).await? {
-            // etcd answers with the revision after the compaction, not with the entry's.
-            Reply::Compaction(_) => {
-                Ok(Response::new(rpc::CompactionResponse { header: self.0.header() }))
-            }
-            other => Err(unexpected(&other)),
-        }
+        let identity = self.0.permit_admin(&credentials::of(&request)).await?;
+        let compaction = Some(request.into_inner());
+        let entry = rpc::InternalRaftRequest { compaction, ..Default::default() };
+        let reply = self.0.propose_by(identity, entry).await?;
+        let Reply::Compaction(_) = reply else { return Err(unexpected(&reply)) };
+        // etcd responds with the revision after the compaction, not with the entry's.
+        Ok(Response::new(rpc::CompactionResponse { header: self.0.header() }))
     }
 }
 
 impl Service {
-    /// Range for callers in this process, who need the whole response in memory.
-    pub(crate) async fn whole_range(
-        &self,
-        request: Request<rpc::RangeRequest>,
-    ) -> std::result::Result<rpc::RangeResponse, Status> {
-        let (client, request) = Client::split(request);
-        let read = |reader: &Reader, request: &_| reader.range(request).map(Listed::Whole);
-        match self.read_range(&client, request, RangeDelivery::Buffered, read).await? {
-            (Listed::Whole(response), _) => Ok(response),
-            (Listed::Long(_), _) => unreachable!("it was read as a whole"),
-        }
-    }
-
-    /// Txn up to its response, which the permit covers.
-    pub(crate) async fn whole_txn(
-        &self,
-        request: Request<rpc::TxnRequest>,
-    ) -> std::result::Result<(rpc::TxnResponse, Permit), Status> {
-        let (client, request) = Client::split(request);
-        let is_readonly = validate::is_readonly(&request);
-        current_call::record(|record| {
-            record.set_txn(&request, first_range(&request), !is_readonly)
-        });
-        let bytes = apply::txn_cost(&request);
-        self.0.check_quota(bytes).await?;
-        validate::txn(&request, self.0.options.max_txn_ops)?;
-        let (mut response, permit) = match is_readonly {
-            true => self.read_txn(&client, request).await?,
-            false => self.write_txn(&client, request, bytes).await?,
-        };
-        self.0.fill(&mut response.header);
-        Ok((response, permit))
-    }
-
-    async fn read_range(
+    /// Range up to its response, which the permit covers.
+    pub(super) async fn read_range(
         &self,
         client: &Client,
         request: rpc::RangeRequest,
         delivery: RangeDelivery,
-        read: fn(&Reader, &rpc::RangeRequest) -> Result<Listed>,
-    ) -> std::result::Result<(Listed, Permit), Status> {
+        read: fn(&Reader, &rpc::RangeRequest) -> Result<Listed, Error>,
+    ) -> Result<(Listed, Permit), Status> {
         record_key("range", &request.key, &request.range_end);
         if self.0.node.raft_status().is_learner && !request.serializable {
             return Err(Error::NotSupportedForLearner.into());
@@ -239,43 +189,63 @@ impl Service {
             let identity = self.0.permit_range(&client.credentials, &request).await?;
 
             let flow = client.flow(&identity, &request.key);
-            let cost = self.estimate_range(&flow, &request, delivery).await?;
+            let cost = self.estimate(&flow, &*request, range_cost(delivery)).await?;
             let permit = self.0.admission().admit_read(flow, cost).await?;
 
             let (reader, request) = (self.0.reads.reader.clone(), request.clone());
-            let mut listed = permit.read(move || timed(|| read(&reader, &request))).await??;
+            let mut range = permit.read(move || timed(|| read(&reader, &request))).await??;
             self.0.require_unchanged_auth(&identity)?;
-            if let Listed::Whole(response) = &mut listed {
+            if let Listed::Whole(response) = &mut range {
                 self.0.fill(&mut response.header);
             }
-            Ok((listed, permit))
+            Ok((range, permit))
         }
         .await;
-        let summary = |(listed, _): &(Listed, Permit)| {
-            let (rows, size) = match listed {
+        let summary = |(range, _): &(Listed, Permit)| {
+            let (count, size) = match range {
                 Listed::Whole(response) => (response.kvs.len(), response.encoded_len() as u64),
-                Listed::Long(listing) => (listing.len(), listing.bytes()),
+                Listed::Long(cursor) => (cursor.len(), cursor.bytes()),
             };
-            format!("range_response_count:{rows} size:{size}")
+            format!("range_response_count:{count} size:{size}")
         };
         slow.end(("Range", "read-only range "), || describe::range(&request), &result, summary);
         result
+    }
+
+    /// Txn up to its response, which the permit covers.
+    pub(super) async fn execute_txn(
+        &self,
+        client: &Client,
+        request: rpc::TxnRequest,
+    ) -> Result<(rpc::TxnResponse, Permit), Status> {
+        let is_readonly = validate::is_readonly(&request);
+        let first = first_range(&request);
+        current_call::record(|record| record.set_txn(&request, first, !is_readonly));
+        let bytes = apply::txn_cost(&request);
+        self.0.check_quota(bytes).await?;
+        validate::txn(&request, self.0.options.max_txn_ops)?;
+        let (mut response, permit) = match is_readonly {
+            true => self.read_txn(client, request).await?,
+            false => self.write_txn(client, request, bytes).await?,
+        };
+        self.0.fill(&mut response.header);
+        Ok((response, permit))
     }
 
     async fn read_txn(
         &self,
         client: &Client,
         request: rpc::TxnRequest,
-    ) -> std::result::Result<(rpc::TxnResponse, Permit), Status> {
+    ) -> Result<(rpc::TxnResponse, Permit), Status> {
         let slow = SlowRead::begin(self.0.options.slow_read);
         if !validate::is_serializable(&request) {
             self.0.read_index().await?;
         }
         let request = Arc::new(request);
         let result = async {
-            let identity = self.0.may_txn(&client.credentials, &request).await?;
+            let identity = self.0.permit_operations(&client.credentials, &request).await?;
 
-            let flow = client.flow(&identity, first_key(&request).unwrap_or_default());
+            let flow = client.flow(&identity, first_range(&request).unwrap_or_default().0);
             let cost = self.estimate(&flow, &*request, estimate::read_txn).await?;
             let permit = self.0.admission().admit_read(flow, cost).await?;
 
@@ -297,37 +267,59 @@ impl Service {
         client: &Client,
         request: rpc::TxnRequest,
         bytes: u64,
-    ) -> std::result::Result<(rpc::TxnResponse, Permit), Status> {
+    ) -> Result<(rpc::TxnResponse, Permit), Status> {
         // Boxed, since an entry would add 1.4 KB to this future.
         let entry = Box::new(rpc::InternalRaftRequest { txn: Some(request), ..Default::default() });
         let request = entry.txn.as_ref().expect("it was just put there");
         let identity = self.0.permit_txn(&client.credentials, &entry).await?;
 
-        let flow = client.flow(&identity, first_key(request).unwrap_or_default());
+        let flow = client.flow(&identity, first_range(request).unwrap_or_default().0);
         // The precheck evaluates the compares as a read-only transaction does.
-        let reads = match apply::reads_at_revision(request) {
-            true => self.estimate(&flow, request, estimate::read_txn).await?,
-            false => self.estimate(&flow, request, estimate::write_txn).await?,
-        };
+        let reads_at_revision = apply::reads_at_revision(request);
+        let cost = if reads_at_revision { estimate::read_txn } else { estimate::write_txn };
+        let reads = self.estimate(&flow, request, cost).await?;
         let permit = self.0.admission().admit_write(flow, bytes, reads).await?;
 
-        Box::pin(self.0.precheck_txn(&client.credentials, request)).await?;
-        match self.0.propose_by(identity, *entry).await? {
-            Reply::Txn(response) => Ok((response, permit)),
-            other => Err(unexpected(&other)),
+        if reads_at_revision && !release::minor().checks_txn_ranges_everywhere {
+            Box::pin(self.precheck_txn(&client.credentials, request)).await?;
         }
+        let reply = self.0.propose_by(identity, *entry).await?;
+        let Reply::Txn(response) = reply else { return Err(unexpected(&reply)) };
+        Ok((response, permit))
     }
 
-    async fn estimate_range(
+    /// Rejects a write transaction whose branch has a range at a compacted or future revision, at
+    /// the cost of a linearizable read.
+    ///
+    /// Before 3.7, etcd drops the ranges of a transaction that no local caller waits for (v3.5.36
+    /// `server/etcdserver/server.go` removeNeedlessRangeReqs). An etcd member would therefore apply
+    /// the writes of a transaction that has failed here, and the stores would differ.
+    async fn precheck_txn(
         &self,
-        flow: &Flow,
-        request: &rpc::RangeRequest,
-        delivery: RangeDelivery,
-    ) -> std::result::Result<ReadCost, Status> {
-        let estimate = move |reader: &Reader, request: &rpc::RangeRequest, keys_max| {
-            reader.estimate(request, delivery, keys_max)
-        };
-        self.estimate(flow, request, estimate).await
+        credentials: &Credentials,
+        txn: &rpc::TxnRequest,
+    ) -> Result<(), Error> {
+        let Some(leases) = self.0.node.lease_reader() else { return Ok(()) };
+        self.0.read_index().await?;
+        if self.0.node.alarms().iter().any(|raised| raised.alarm() == rpc::AlarmType::Corrupt) {
+            return Err(Error::Corrupt);
+        }
+        // The error would reveal the result of the compares.
+        self.0.permit_operations(credentials, txn).await?;
+        let (reader, leases, txn) = (self.0.reads.reader.clone(), leases.clone(), txn.clone());
+        let checked = threads::blocking(move || apply::precheck_txn(&reader, &leases, &txn));
+        checked.await.unwrap_or(Err(Error::Stopped))
+    }
+
+    /// Rejects a put under the NOSPACE alarm as apply would, but before it takes space in the log
+    /// of a member whose disk is full.
+    async fn reject_if_full(&self, put: rpc::PutRequest) -> Result<(), Error> {
+        self.0.check_size(&rpc::InternalRaftRequest { put: Some(put), ..Default::default() })?;
+        // This member's alarms may be stale; a rejection must not be.
+        self.0.read_index().await?;
+        let kinds = self.0.node.alarms().into_iter().map(|raised| raised.alarm());
+        // CORRUPT takes precedence, and apply reports it.
+        if kinds.max() == Some(rpc::AlarmType::Nospace) { Err(Error::NoSpace) } else { Ok(()) }
     }
 
     async fn estimate<T: Clone + Send + Sync + 'static>(
@@ -335,23 +327,24 @@ impl Service {
         flow: &Flow,
         request: &T,
         estimate: impl Fn(&Reader, &T, u64) -> Option<ReadCost> + Send + 'static,
-    ) -> std::result::Result<ReadCost, Status> {
+    ) -> Result<ReadCost, Status> {
         let reader = self.0.reads.reader.clone();
         let estimate = move |request: &T, keys_max| estimate(&reader, request, keys_max);
         Ok(self.0.admission().estimate(flow, request, estimate).await?)
     }
 }
 
+fn range_cost(
+    delivery: RangeDelivery,
+) -> impl Fn(&Reader, &rpc::RangeRequest, u64) -> Option<ReadCost> {
+    move |reader, request, keys_max| reader.estimate(request, delivery, keys_max)
+}
+
 fn record_key(op: &'static str, key: &[u8], range_end: &[u8]) {
     current_call::record(|record| record.set_key(op, key, range_end));
 }
 
-/// The key that decides the flow of a transaction: that of its first operation, or else compare.
-fn first_key(txn: &rpc::TxnRequest) -> Option<&[u8]> {
-    first_range(txn).map(|(key, _)| key)
-}
-
-/// [`first_key`] with its range end.
+/// The range that decides the flow of a transaction: that of its first operation, or else compare.
 fn first_range(txn: &rpc::TxnRequest) -> Option<(&[u8], &[u8])> {
     let mut operations = txn.success.iter().chain(&txn.failure);
     let of_operation = operations.find_map(|op| match op.request.as_ref()? {

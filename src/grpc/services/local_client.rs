@@ -3,7 +3,6 @@
 //! included, they check for it.
 
 use super::{kv, lease};
-use crate::actors::handle::auth::Credentials;
 use crate::actors::handle::watch::{Notice, Watching};
 use crate::grpc::activity::current_call;
 use crate::grpc::context::GrpcContext;
@@ -15,16 +14,14 @@ use rpc::kv_server::Kv as _;
 use rpc::lease_server::Lease as _;
 use rpc::range_request::{SortOrder, SortTarget};
 use rpc::request_op::Request as Op;
-use rpc::response_op::Response as Answer;
+use rpc::response_op::Response as OpResponse;
 use rusd_base::error::Error;
 use rusd_cluster::lifecycle::CallKind;
-use rusd_mvcc::watch::Spec;
+use rusd_mvcc::{Listed, RangeDelivery, Reader, watch::Spec};
 use rusd_pb::etcdserverpb as rpc;
 use rusd_pb::mvccpb::KeyValue;
-use std::future::Future;
 use std::sync::Arc;
 use tokio::sync::oneshot;
-use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Status};
 
 /// TTL in seconds of the lease of a caller that names none (etcd v3.5.17
@@ -32,8 +29,8 @@ use tonic::{Code, Request, Status};
 const SESSION_TTL: i64 = 60;
 
 pub(super) struct Caller {
-    context: Arc<GrpcContext>,
-    credentials: Credentials,
+    pub(super) context: Arc<GrpcContext>,
+    client: kv::Client,
 }
 
 /// Says when the caller of [`outliving`] has gone.
@@ -58,10 +55,8 @@ where
     T: Send + 'static,
 {
     let (_here, gone) = oneshot::channel();
-    match tokio::spawn(current_call::inherit(work(Gone(gone)))).await {
-        Ok(answer) => answer,
-        Err(error) => Err(Status::internal(error.to_string())),
-    }
+    let task = tokio::spawn(current_call::inherit(work(Gone(gone))));
+    task.await.map_err(|error| Status::internal(error.to_string()))?
 }
 
 /// The error as it comes out of etcd's client inside the process: the texts are those of the
@@ -74,14 +69,16 @@ fn through_client(status: Status) -> Status {
 }
 
 impl Caller {
-    /// The caller of `request`, and what it asks.
+    /// The caller of `request`, and its message.
     pub(super) fn of<T>(context: &Arc<GrpcContext>, request: Request<T>) -> (Caller, T) {
-        let credentials = credentials::of(&request);
-        (Caller { context: context.clone(), credentials }, request.into_inner())
+        let client = kv::Client { credentials: credentials::of(&request), ..Default::default() };
+        (Caller { context: context.clone(), client }, request.into_inner())
     }
 
-    fn asks<T>(&self, message: T) -> Request<T> {
-        Request::from_parts(MetadataMap::new(), credentials::same(&self.credentials), message)
+    fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        request.extensions_mut().insert(self.client.credentials.clone());
+        request
     }
 
     /// The lease of the caller's session: `lease`, or a new one for 0.
@@ -89,7 +86,7 @@ impl Caller {
         if lease != 0 {
             return Ok(lease);
         }
-        let request = self.asks(rpc::LeaseGrantRequest { ttl: SESSION_TTL, id: 0 });
+        let request = self.request(rpc::LeaseGrantRequest { ttl: SESSION_TTL, id: 0 });
         let granted = lease::Service(self.context.clone()).lease_grant(request).await;
         Ok(granted.map_err(through_client)?.into_inner().id)
     }
@@ -113,9 +110,9 @@ impl Caller {
         let ops =
             |ops: Vec<Op>| ops.into_iter().map(|op| rpc::RequestOp { request: Some(op) }).collect();
         let (success, failure) = (ops(success), ops(failure));
-        let txn = self.asks(rpc::TxnRequest { compare: vec![compare], success, failure });
-        let answer = kv::Service(self.context.clone()).whole_txn(txn).await;
-        answer.map(|(answer, _)| answer).map_err(through_client)
+        let txn = rpc::TxnRequest { compare: vec![compare], success, failure };
+        let result = kv::Service(self.context.clone()).execute_txn(&self.client, txn).await;
+        Ok(result.map_err(through_client)?.0)
     }
 
     /// Reads linearizably: the header, and the first row if there is one.
@@ -123,16 +120,19 @@ impl Caller {
         &self,
         range: rpc::RangeRequest,
     ) -> Result<(rpc::ResponseHeader, Option<KeyValue>), Status> {
-        let answer = kv::Service(self.context.clone()).whole_range(self.asks(range)).await;
-        let answer = answer.map_err(through_client)?;
-        let row = first_row(&answer)?;
-        Ok((answer.header.unwrap_or_default(), row))
+        let kv = kv::Service(self.context.clone());
+        let read = |reader: &Reader, range: &_| reader.range(range).map(Listed::Whole);
+        let result = kv.read_range(&self.client, range, RangeDelivery::Buffered, read).await;
+        let (Listed::Whole(response), _) = result.map_err(through_client)? else {
+            unreachable!("it was read as a whole");
+        };
+        Ok((response.header.unwrap_or_default(), first_row(&response)?))
     }
 
     pub(super) async fn delete(&self, key: Bytes) -> Result<Option<rpc::ResponseHeader>, Status> {
-        let request = self.asks(rpc::DeleteRangeRequest { key, ..Default::default() });
-        let answer = kv::Service(self.context.clone()).delete_range(request).await;
-        Ok(answer.map_err(through_client)?.into_inner().header)
+        let request = self.request(rpc::DeleteRangeRequest { key, ..Default::default() });
+        let response = kv::Service(self.context.clone()).delete_range(request).await;
+        Ok(response.map_err(through_client)?.into_inner().header)
     }
 
     /// Deletes a key unless it is another one than that created at `create_revision`.
@@ -163,7 +163,7 @@ impl Caller {
 
     /// Whether the caller may still read a key: permissions change while it observes.
     pub(super) async fn may_read(&self, key: &Bytes) -> bool {
-        if self.context.authority().is_none() {
+        if self.context.enabled_auth().is_none() {
             return true;
         }
         let key = key.clone();
@@ -207,24 +207,17 @@ impl Caller {
             }
         }
     }
-
-    /// A header with this member's identity at a revision.
-    pub(super) fn header_at(&self, revision: i64) -> rpc::ResponseHeader {
-        let mut header = rpc::ResponseHeader { revision, ..Default::default() };
-        self.context.fill_identity(&mut header);
-        header
-    }
 }
 
-fn first_row(answer: &rpc::RangeResponse) -> Result<Option<KeyValue>, Status> {
-    let row = answer.kvs.first().map(|row| KeyValue::decode(row.clone())).transpose();
+fn first_row(response: &rpc::RangeResponse) -> Result<Option<KeyValue>, Status> {
+    let row = response.kvs.first().map(|row| KeyValue::decode(row.clone())).transpose();
     row.map_err(|error| Status::internal(format!("etcdserver: an unreadable row: {error}")))
 }
 
 /// The first row of the range that was operation `at` of a transaction.
 pub(super) fn row(response: &rpc::TxnResponse, at: usize) -> Result<Option<KeyValue>, Status> {
     match response.responses.get(at).and_then(|op| op.response.as_ref()) {
-        Some(Answer::ResponseRange(range)) => first_row(range),
+        Some(OpResponse::ResponseRange(range)) => first_row(range),
         _ => Ok(None),
     }
 }

@@ -1,6 +1,7 @@
 //! The Lock service: a key for each who wants the lock, the oldest one holds it (etcd v3.5.17
 //! `server/etcdserver/api/v3lock`, `client/v3/concurrency/mutex.go`).
 
+use super::RpcResult;
 use super::local_client::{Caller, Gone, by_creation, key_of, outliving, prefix_of, row};
 use crate::grpc::context::GrpcContext;
 use bytes::Bytes;
@@ -19,10 +20,7 @@ pub struct Service(pub Arc<GrpcContext>);
 
 #[tonic::async_trait]
 impl lockpb::lock_server::Lock for Service {
-    async fn lock(
-        &self,
-        request: Request<lockpb::LockRequest>,
-    ) -> Result<Response<lockpb::LockResponse>, Status> {
+    async fn lock(&self, request: Request<lockpb::LockRequest>) -> RpcResult<lockpb::LockResponse> {
         let (caller, request) = Caller::of(&self.0, request);
         outliving(|gone| lock(caller, request, gone)).await.map(Response::new)
     }
@@ -30,7 +28,7 @@ impl lockpb::lock_server::Lock for Service {
     async fn unlock(
         &self,
         request: Request<lockpb::UnlockRequest>,
-    ) -> Result<Response<lockpb::UnlockResponse>, Status> {
+    ) -> RpcResult<lockpb::UnlockResponse> {
         let (caller, request) = Caller::of(&self.0, request);
         let header = caller.delete(request.key).await?;
         Ok(Response::new(lockpb::UnlockResponse { header }))

@@ -1,21 +1,19 @@
 //! The Maintenance service.
 
+use super::{RpcResult, RpcStream, unexpected};
+use crate::actors::handle::auth::Identity;
 use crate::grpc::activity::current_call;
 use crate::grpc::admission::Flow;
-use crate::grpc::context::{GrpcContext, unexpected};
+use crate::grpc::context::{GrpcContext, Reads};
 use crate::grpc::middleware::credentials;
 use crate::grpc::status;
 use crate::grpc::streaming::snapshot;
-use futures_util::Stream;
 use rusd_base::error::Error;
-use rusd_base::failpoint;
 use rusd_base::ids::MemberId;
-use rusd_base::release;
-use rusd_base::threads;
+use rusd_base::{failpoint, release, threads};
 use rusd_pb::etcdserverpb as rpc;
 use rusd_pb::etcdserverpb::downgrade_request::DowngradeAction;
 use rusd_state::apply::Reply;
-use std::pin::Pin;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
@@ -24,43 +22,31 @@ pub struct Service(pub Arc<GrpcContext>);
 
 #[tonic::async_trait]
 impl rpc::maintenance_server::Maintenance for Service {
-    async fn alarm(
-        &self,
-        request: Request<rpc::AlarmRequest>,
-    ) -> Result<Response<rpc::AlarmResponse>, Status> {
-        let credentials = credentials::of(&request);
-        let request = request.into_inner();
-        let allowed = if request.action == rpc::alarm_request::AlarmAction::Get as i32 {
-            self.0.require_user(&credentials).await
+    async fn alarm(&self, request: Request<rpc::AlarmRequest>) -> RpcResult<rpc::AlarmResponse> {
+        let (credentials, request) = (credentials::of(&request), request.into_inner());
+        let is_get = request.action == rpc::alarm_request::AlarmAction::Get as i32;
+        let identity = if is_get {
+            self.0.permit_user(&credentials).await?
         } else {
             let (action, alarm) = (request.action().as_str_name(), request.alarm().as_str_name());
             let member = MemberId(request.member_id);
             current_call::admin_target(|| format!("{action} {alarm} member {member}"));
-            self.0.require_admin(&credentials).await
+            self.0.permit_admin(&credentials).await?
         };
-        allowed?;
-        let lists_no_space = request.action == rpc::alarm_request::AlarmAction::Get as i32
-            && [rpc::AlarmType::None as i32, rpc::AlarmType::Nospace as i32]
-                .contains(&request.alarm);
-        let request = rpc::InternalRaftRequest { alarm: Some(request), ..Default::default() };
-        match self.0.propose_as(&credentials, request).await? {
-            Reply::Alarm(mut response) => {
-                if lists_no_space {
-                    self.0.node.state().disk.status().add_alarms(&mut response.alarms);
-                }
-                self.0.fill(&mut response.header);
-                Ok(Response::new(response))
-            }
-            other => Err(unexpected(&other)),
+        let entry = rpc::InternalRaftRequest { alarm: Some(request), ..Default::default() };
+        let reply = self.0.propose_by(identity, entry).await?;
+        let Reply::Alarm(mut response) = reply else { return Err(unexpected(&reply)) };
+        let with_nospace = [rpc::AlarmType::None as i32, rpc::AlarmType::Nospace as i32];
+        if is_get && with_nospace.contains(&request.alarm) {
+            self.0.node.state().disk.status().add_alarms(&mut response.alarms);
         }
+        self.0.fill(&mut response.header);
+        Ok(Response::new(response))
     }
 
-    async fn status(
-        &self,
-        request: Request<rpc::StatusRequest>,
-    ) -> Result<Response<rpc::StatusResponse>, Status> {
+    async fn status(&self, request: Request<rpc::StatusRequest>) -> RpcResult<rpc::StatusResponse> {
         if release::since(28) {
-            self.0.require_user(&credentials::of(&request)).await?;
+            self.0.permit_user(&credentials::of(&request)).await?;
         }
         let raft = self.0.node.raft_status();
         let mut errors = Vec::new();
@@ -68,7 +54,9 @@ impl rpc::maintenance_server::Maintenance for Service {
         if release::minor().has_online_downgrade {
             since_3_6.storage_version = self.0.node.storage_version().to_string();
             since_3_6.db_size_quota = self.0.reads.quota.bytes_max();
-            since_3_6.downgrade_info = Some(self.downgrade_info());
+            let target = (*self.0.node.state().store.downgrade()).clone();
+            let (enabled, target_version) = (target.is_some(), target.unwrap_or_default());
+            since_3_6.downgrade_info = Some(rpc::DowngradeInfo { enabled, target_version });
         }
         if raft.leader.0 == 0 {
             errors.push(Error::NoLeader.text().to_owned());
@@ -93,8 +81,8 @@ impl rpc::maintenance_server::Maintenance for Service {
     async fn defragment(
         &self,
         request: Request<rpc::DefragmentRequest>,
-    ) -> Result<Response<rpc::DefragmentResponse>, Status> {
-        self.root_only(&request).await?;
+    ) -> RpcResult<rpc::DefragmentResponse> {
+        self.permit_root(&request).await?;
         tracing::info!("starting defragment");
         if let Err(reason) = self.0.node.defragment().await {
             tracing::warn!(error = reason, "failed to defragment");
@@ -104,41 +92,36 @@ impl rpc::maintenance_server::Maintenance for Service {
         Ok(Response::new(rpc::DefragmentResponse::default()))
     }
 
-    async fn hash(
-        &self,
-        request: Request<rpc::HashRequest>,
-    ) -> Result<Response<rpc::HashResponse>, Status> {
-        self.root_only(&request).await?;
-        let hash = self.blocking(|context| context.reads.hash()).await?;
+    async fn hash(&self, request: Request<rpc::HashRequest>) -> RpcResult<rpc::HashResponse> {
+        self.permit_root(&request).await?;
+        let hash = self.blocking(Reads::hash).await?;
         Ok(Response::new(rpc::HashResponse { header: self.0.header(), hash }))
     }
 
     async fn hash_kv(
         &self,
         request: Request<rpc::HashKvRequest>,
-    ) -> Result<Response<rpc::HashKvResponse>, Status> {
-        self.root_only(&request).await?;
-        let asked = request.into_inner().revision;
+    ) -> RpcResult<rpc::HashKvResponse> {
+        self.permit_root(&request).await?;
+        let requested = request.into_inner().revision;
         let (hash, revision, compact_revision) =
-            self.blocking(move |context| context.reads.hash_kv(asked)).await?;
-        let mut header = Some(rpc::ResponseHeader { revision, ..Default::default() });
-        self.0.fill(&mut header);
+            self.blocking(move |reads| reads.hash_kv(requested)).await?;
+        let header = Some(self.0.header_at(revision));
         let hash_revision = match release::minor().has_online_downgrade {
-            true if asked == 0 => revision,
-            true => asked,
+            true if requested == 0 => revision,
+            true => requested,
             false => 0,
         };
         Ok(Response::new(rpc::HashKvResponse { header, hash, compact_revision, hash_revision }))
     }
 
-    type SnapshotStream = Pin<Box<dyn Stream<Item = Result<rpc::SnapshotResponse, Status>> + Send>>;
+    type SnapshotStream = RpcStream<rpc::SnapshotResponse>;
 
     async fn snapshot(
         &self,
         request: Request<rpc::SnapshotRequest>,
-    ) -> Result<Response<Self::SnapshotStream>, Status> {
-        self.root_only(&request).await?;
-        let identity = self.0.identify(&credentials::of(&request)).await?;
+    ) -> RpcResult<Self::SnapshotStream> {
+        let identity = self.permit_root(&request).await?;
         let user = identity.as_ref().map(|identity| &identity.name);
         let flow = Flow::new(user, request.extensions().get(), b"");
         let permit = self.0.admission().admit_snapshot(flow).await?;
@@ -160,9 +143,9 @@ impl rpc::maintenance_server::Maintenance for Service {
     async fn move_leader(
         &self,
         request: Request<rpc::MoveLeaderRequest>,
-    ) -> Result<Response<rpc::MoveLeaderResponse>, Status> {
+    ) -> RpcResult<rpc::MoveLeaderResponse> {
         current_call::admin_target(|| format!("member {}", MemberId(request.get_ref().target_id)));
-        self.0.require_admin(&credentials::of(&request)).await?;
+        self.0.permit_admin(&credentials::of(&request)).await?;
         let target = MemberId(request.into_inner().target_id);
         self.0.node.move_leader(target).await?;
         Ok(Response::new(rpc::MoveLeaderResponse::default()))
@@ -171,52 +154,41 @@ impl rpc::maintenance_server::Maintenance for Service {
     async fn downgrade(
         &self,
         request: Request<rpc::DowngradeRequest>,
-    ) -> Result<Response<rpc::DowngradeResponse>, Status> {
+    ) -> RpcResult<rpc::DowngradeResponse> {
         let (action, version) = (request.get_ref().action(), &request.get_ref().version);
         current_call::admin_target(|| format!("{} {version}", action.as_str_name()));
-        self.0.require_admin(&credentials::of(&request)).await?;
+        self.0.permit_admin(&credentials::of(&request)).await?;
         let downgrades = self.0.node.downgrades()?;
         let rpc::DowngradeRequest { action, version } = request.into_inner();
         let version = match DowngradeAction::try_from(action) {
-            Ok(DowngradeAction::Validate) => downgrades.validate_downgrade(&version).await,
-            Ok(DowngradeAction::Enable) => downgrades.enable_downgrade(&version).await,
-            Ok(DowngradeAction::Cancel) => downgrades.cancel_downgrade().await,
+            Ok(DowngradeAction::Validate) => downgrades.validate_downgrade(&version).await?,
+            Ok(DowngradeAction::Enable) => downgrades.enable_downgrade(&version).await?,
+            Ok(DowngradeAction::Cancel) => downgrades.cancel_downgrade().await?,
             Err(_) => return Err(Error::UnknownMethod.into()),
         };
-        let version = version?;
-        let mut header = Some(rpc::ResponseHeader::default());
-        self.0.fill(&mut header);
-        Ok(Response::new(rpc::DowngradeResponse { header, version }))
+        Ok(Response::new(rpc::DowngradeResponse { header: self.0.header(), version }))
     }
 }
 
 impl Service {
-    fn downgrade_info(&self) -> rpc::DowngradeInfo {
-        let target = (*self.0.node.state().store.downgrade()).clone();
-        let (enabled, target_version) = (target.is_some(), target.unwrap_or_default());
-        rpc::DowngradeInfo { enabled, target_version }
-    }
-
-    /// Refuses everyone but root, before 3.6 with etcd's untranslated errors.
-    async fn root_only<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        let allowed = self.0.require_admin(&credentials::of(request)).await;
+    /// Rejects a caller who lacks the root role, before 3.6 with etcd's untranslated errors.
+    async fn permit_root<T>(&self, request: &Request<T>) -> Result<Option<Identity>, Status> {
+        let permitted = self.0.permit_admin(&credentials::of(request)).await;
         let is_translated = release::minor().translates_maintenance;
-        allowed.map_err(if is_translated { Status::from } else { status::untranslated })
+        permitted.map_err(if is_translated { Status::from } else { status::untranslated })
     }
 
     /// Hashes read the whole store: they run on a blocking thread.
     async fn blocking<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&GrpcContext) -> rusd_base::error::Result<T> + Send + 'static,
+        hash: impl FnOnce(&Reads) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Status> {
-        let context = self.0.clone();
-        match threads::blocking(move || read(&context)).await {
-            Ok(result) => result.map_err(Status::from),
-            Err(error) => {
-                tracing::error!(%error, "a hash did not finish");
-                Err(Status::internal("etcdserver: read failed"))
-            }
-        }
+        let reads = self.0.reads.clone();
+        let hash = threads::blocking(move || hash(&reads)).await.map_err(|error| {
+            tracing::error!(%error, "a hash did not finish");
+            Status::internal("etcdserver: read failed")
+        });
+        Ok(hash??)
     }
 }
 

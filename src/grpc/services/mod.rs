@@ -18,17 +18,27 @@ use super::streaming::large_response;
 use super::{port, status};
 use crate::actors::handle::NodeHandle;
 use bytes::Bytes;
+use futures_util::Stream;
 use hyper::body::Incoming;
 use rusd_cluster::lifecycle::Lifecycle;
+use rusd_obs::metrics::metrics;
 use rusd_pb::etcdserverpb::{
     auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer,
     lease_server::LeaseServer, maintenance_server::MaintenanceServer, watch_server::WatchServer,
 };
 use rusd_pb::{health::health_server::HealthServer, rusdpb::stats_server::StatsServer};
 use rusd_pb::{v3electionpb::election_server::ElectionServer, v3lockpb::lock_server::LockServer};
+use rusd_state::apply::Reply;
+use std::pin::Pin;
 use std::sync::Arc;
 use tonic::codec::CompressionEncoding;
 use tonic::codegen::{Service as _, StdError};
+use tonic::{Code, Status, Streaming};
+
+/// The result of a handler.
+pub(super) type RpcResult<T> = Result<tonic::Response<T>, Status>;
+/// The messages of a streaming method.
+type RpcStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// All services of the client port, with the middleware around them. Other methods get
 /// `Unimplemented`.
@@ -83,7 +93,7 @@ impl Services {
     }
 
     pub fn is_auth_enabled(&self) -> bool {
-        self.0.context.authority().is_some()
+        self.0.context.enabled_auth().is_some()
     }
 
     pub async fn call<B>(&self, request: http::Request<B>) -> http::Response<ResponseBody>
@@ -120,4 +130,24 @@ impl port::Calls for Services {
     async fn redirects(&self) {
         self.0.context.node.state().lifecycle.wait_for(Lifecycle::redirects_clients).await;
     }
+}
+
+/// The status for a reply that does not belong to its request: a bug of this server.
+pub fn unexpected(reply: &Reply) -> Status {
+    tracing::error!(?reply, "a request was answered with another request's reply");
+    Status::internal("etcdserver: unexpected reply")
+}
+
+/// The next request of a client's stream. A failure is counted unless the client has gone away
+/// (etcd v3.5.17 `v3rpc/util.go` isClientCtxErr).
+pub async fn next_request<T>(
+    requests: &mut Streaming<T>,
+    api: &'static str,
+) -> Result<Option<T>, Status> {
+    requests.message().await.inspect_err(|error| {
+        use Code::*;
+        if ![Cancelled, DeadlineExceeded, Unavailable, Unknown].contains(&error.code()) {
+            metrics().stream_failures.with_label_values(&["receive", api]).inc();
+        }
+    })
 }

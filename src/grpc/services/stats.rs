@@ -1,5 +1,6 @@
 //! rusd's statistics service (`proto/stats.proto`).
 
+use super::RpcResult;
 use crate::grpc::context::GrpcContext;
 use crate::grpc::middleware::credentials;
 use rusd_base::threads;
@@ -37,11 +38,8 @@ fn rows(request: &StatsRequest, section: Section) -> usize {
 
 #[tonic::async_trait]
 impl stats_server::Stats for Service {
-    async fn stats(
-        &self,
-        request: Request<StatsRequest>,
-    ) -> Result<Response<StatsResponse>, Status> {
-        self.context.require_admin(&credentials::of(&request)).await?;
+    async fn stats(&self, request: Request<StatsRequest>) -> RpcResult<StatsResponse> {
+        self.context.permit_admin(&credentials::of(&request)).await?;
         if !self.context.options.activity.has_statistics() {
             return Err(Status::failed_precondition(
                 "the member runs with --call-statistics=false",

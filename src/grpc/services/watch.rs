@@ -1,28 +1,28 @@
-//! The Watch service: a client's requests to the hub, the hub's notices to the client.
+//! The Watch service: passes a client's requests to WatchHub, and turns its messages into
+//! responses.
 
-use crate::actors::handle::auth::{Credentials, Identity};
+use super::{RpcResult, RpcStream, next_request};
+use crate::actors::handle::auth::Credentials;
 use crate::actors::handle::watch::{EVERY_WATCHER, Notice, Watching};
 use crate::grpc::activity::current_call;
-use crate::grpc::context::{GrpcContext, next_request};
+use crate::grpc::context::GrpcContext;
 use crate::grpc::middleware::credentials;
 use crate::grpc::status;
 use bytes::Bytes;
-use futures_util::{Stream, stream};
+use futures_util::stream;
 use prost::Message as _;
 use rpc::watch_create_request::FilterType;
 use rpc::watch_request::RequestUnion;
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::error::Error;
 use rusd_base::limits::{WATCH_PASS_BYTES_MAX, WATCH_REQUESTS_MAX, WATCH_RESPONSE_BYTES_MAX};
-use rusd_base::release;
-use rusd_base::threads;
+use rusd_base::{release, threads};
 use rusd_mvcc::watch::{Delivery, Event, Item, Spec};
 use rusd_obs::metrics::metrics;
-use rusd_pb::etcdserverpb as rpc;
+use rusd_pb::etcdserverpb::{self as rpc, WatchCreateRequest};
 use rusd_state::auth::{Access, AuthState, Caller};
 use rusd_stats::Client;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -31,7 +31,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// The smallest key, which an empty one stands for.
 const FIRST_KEY: &[u8] = b"\0";
-/// The id in an answer that is for no watcher.
+/// The id in a response that is for no watcher.
 const NO_WATCHER: i64 = -1;
 /// Previous rows looked up in one response without leaving the thread that serves the stream.
 const PREV_ROWS_INLINE_MAX: usize = 8;
@@ -40,79 +40,72 @@ const EVENT_TAG_BYTES: usize = 1;
 /// Longest wait for WatchHub's last progress notifications before a stream ends.
 const LAST_PROGRESS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Watch over the hub.
+/// Watch over WatchHub.
 pub struct Service(pub Arc<GrpcContext>);
 
 #[tonic::async_trait]
 impl rpc::watch_server::Watch for Service {
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<rpc::WatchResponse, Status>> + Send>>;
+    type WatchStream = RpcStream<rpc::WatchResponse>;
 
-    async fn watch(
-        &self,
-        request: Request<Streaming<rpc::WatchRequest>>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
-        let credentials = credentials::of(&request);
-        let session = Session::new(self.0.clone(), credentials, request.into_inner());
-        let responses = stream::try_unfold(session, async |mut session| {
-            let response = session.next().await?;
-            Ok(Some((response, session)))
+    async fn watch(&self, request: Request<Requests>) -> RpcResult<Self::WatchStream> {
+        let watch = ServerWatchStream::new(self.0.clone(), request);
+        let responses = stream::try_unfold(watch, async |mut watch| {
+            let response = watch.next().await?;
+            Ok(Some((response, watch)))
         });
         Ok(Response::new(Box::pin(responses)))
     }
 }
 
-/// What a watcher's client asked of its responses, and of whom.
-struct Style {
-    /// Whose watcher it is; nobody's if authentication was off.
+type Requests = Streaming<rpc::WatchRequest>;
+
+/// A watcher's owner, and the options for its responses.
+struct Watcher {
+    /// `None` if it was created while authentication was disabled.
     owner: Option<Arc<str>>,
-    /// The count of changes of users at which they were asked.
+    /// The count of changes to users and roles when its permission was checked.
     permitted_at: u64,
-    /// Key and range end. A copy: a part of the request would keep the buffer that it came in.
+    /// Key and range end. A copy: a slice of the request would keep the request's buffer.
     keys: Box<[u8]>,
     key_bytes: u32,
     prev_kv: bool,
     fragment: bool,
-    /// Progress notices are wanted; true unless events went out since the last look.
-    progress: Option<bool>,
+    /// `Some` with `progress_notify`; true unless it has had events since the last progress tick.
+    is_progress_due: Option<bool>,
     /// The revision from which the client would resume on another stream. 0 for a watcher from
     /// "now" that has had no response since its creation.
     resume_revision: i64,
 }
 
-impl Style {
+impl Watcher {
     fn permit(&self, state: &AuthState, caller: &Caller<'_>) -> Result<(), Error> {
         let (key, range_end) = self.keys.split_at(self.key_bytes as usize);
         state.permit(caller, Access::Read, key, range_end)
     }
 }
 
-/// A watcher asked for, until it is answered.
-enum Creating {
-    Asked(Style),
-    /// Waits until those before it are answered: clients go by the order.
-    Denied(String),
-}
-
-struct Session {
+/// The state of one Watch call.
+struct ServerWatchStream {
     context: Arc<GrpcContext>,
-    watching: Watching,
-    /// Ends when the client has nothing more to ask; its watchers go on.
-    requests: Option<Streaming<rpc::WatchRequest>>,
-    /// Requests that the hub has not answered.
-    unanswered: usize,
-    /// Of the watchers asked for, in order.
-    creating: VecDeque<Creating>,
+    hub: Watching,
+    /// `None` once the client has closed its side; its watchers go on.
+    requests: Option<Requests>,
+    /// Requests to which WatchHub has not responded yet.
+    in_flight: usize,
+    /// Create requests that await their response: the watcher, or the reason for its rejection.
+    /// A rejection waits for the requests before it, since clients match responses by their order.
+    creating: VecDeque<Result<Watcher, String>>,
     /// Boxed, since ids that count up leave half of each node empty.
-    watchers: BTreeMap<i64, Box<Style>>,
-    /// Events taken from the hub and not yet made into responses.
+    watchers: BTreeMap<i64, Box<Watcher>>,
+    /// Events from WatchHub that are not in a response yet.
     items: VecDeque<Item>,
-    /// Responses ready to go.
+    /// Responses that are ready to be sent.
     ready: VecDeque<rpc::WatchResponse>,
-    progress_look: Interval,
+    progress_ticks: Interval,
     credentials: Credentials,
-    /// Counts changes of users and roles.
+    /// Counts changes to users and roles.
     auth_changes: Option<watch::Receiver<u64>>,
-    /// Watchers whose cancelling the client knows of already.
+    /// Watchers that lost their permission. The client knows of their cancellation already.
     denied: BTreeSet<i64>,
     /// The client as WatchHub knows it.
     client: Client,
@@ -120,41 +113,39 @@ struct Session {
     end: Option<Status>,
 }
 
-impl Session {
-    fn new(
-        context: Arc<GrpcContext>,
-        credentials: Credentials,
-        requests: Streaming<rpc::WatchRequest>,
-    ) -> Session {
-        let watching = context.node.watch();
-        let period = jittered(context.options.watch_progress_interval, watching.number());
-        let mut progress_look = tokio::time::interval(period);
-        progress_look.reset();
-        progress_look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Session {
-            credentials,
+impl ServerWatchStream {
+    fn new(context: Arc<GrpcContext>, request: Request<Requests>) -> Self {
+        let hub = context.node.watch();
+        let period = jittered(context.options.watch_progress_interval, hub.number());
+        let mut progress_ticks = tokio::time::interval(period);
+        progress_ticks.reset();
+        progress_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self {
+            credentials: credentials::of(&request),
             auth_changes: context.node.auth().map(|auth| auth.changes()),
             denied: BTreeSet::new(),
             client: Client::default(),
             end: None,
             context,
-            watching,
-            requests: Some(requests),
-            unanswered: 0,
+            hub,
+            requests: Some(request.into_inner()),
+            in_flight: 0,
             creating: VecDeque::new(),
             watchers: BTreeMap::new(),
             items: VecDeque::new(),
             ready: VecDeque::new(),
-            progress_look,
+            progress_ticks,
         }
     }
 
     /// The next response; an error ends the stream.
     async fn next(&mut self) -> Result<rpc::WatchResponse, Status> {
         loop {
-            let changes = self.auth_changes.as_ref().filter(|_| self.end.is_none());
-            if changes.is_some_and(|changes| changes.has_changed().is_ok_and(|changed| changed)) {
-                self.look_at_permissions().await;
+            if let Some(changes) = self.auth_changes.as_mut().filter(|_| self.end.is_none())
+                && changes.has_changed().unwrap_or(false)
+            {
+                changes.mark_unchanged();
+                self.recheck_permissions().await;
             }
             if let Some(response) = self.ready.pop_front() {
                 return Ok(response);
@@ -163,211 +154,176 @@ impl Session {
                 return Err(status);
             }
             if let Some(item) = self.items.pop_front() {
-                self.respond(item).await?;
+                self.queue_events(item).await?;
                 continue;
             }
-            let waiting = self.unanswered.max(self.creating.len());
-            let open = waiting < WATCH_REQUESTS_MAX;
+            let has_capacity = self.in_flight.max(self.creating.len()) < WATCH_REQUESTS_MAX;
             tokio::select! {
-                notice = self.watching.next() => match notice {
-                    Some(notice) => self.take(notice),
-                    None => return Err(Error::Stopped.into()),
+                message = self.hub.next() => self.handle_message(message.ok_or(Error::Stopped)?),
+                Some(request) = receive(&mut self.requests), if has_capacity => match request? {
+                    Some(request) => self.handle_request(request).await,
+                    None => self.requests = None,
                 },
-                request = asked(&mut self.requests), if open && self.requests.is_some() => {
-                    match request? {
-                        Some(request) => self.ask(request).await,
-                        None => self.requests = None,
-                    }
-                }
-                () = changed(&mut self.auth_changes) => {}
-                _ = self.progress_look.tick() => self.look_for_progress(),
+                Some(()) = changed(&mut self.auth_changes) => {}
+                _ = self.progress_ticks.tick() => self.request_progress(),
             }
         }
     }
 
-    async fn ask(&mut self, request: rpc::WatchRequest) {
+    async fn handle_request(&mut self, request: rpc::WatchRequest) {
         match request.request_union {
-            // Older releases go on from the oldest revision that there is.
-            Some(RequestUnion::CreateRequest(create))
-                if create.start_revision < 0 && release::since(24) =>
-            {
-                let reason = Error::Compacted.text().to_owned();
-                self.creating.push_back(Creating::Denied(reason));
-                self.answer_denied();
-                return;
-            }
             Some(RequestUnion::CreateRequest(create)) => {
-                let key = if create.key.is_empty() { FIRST_KEY } else { &create.key };
-                let mut style = Style {
-                    owner: None,
-                    permitted_at: self.auth_changes.as_ref().map_or(0, |changes| *changes.borrow()),
-                    keys: [key, &create.range_end].concat().into(),
-                    key_bytes: key.len() as u32,
-                    prev_kv: create.prev_kv,
-                    fragment: create.fragment,
-                    progress: create.progress_notify.then_some(true),
-                    resume_revision: create.start_revision.max(0),
-                };
-                let permitted = self.permit_anew(&mut style).await;
-                self.record_watcher(&create, permitted.err());
-                if let Err(refusal) = permitted {
-                    self.creating.push_back(Creating::Denied(status::watch_denial(refusal)));
-                    self.answer_denied();
-                    return;
-                }
-                let leaves_out = |kind: FilterType| create.filters.contains(&(kind as i32));
-                let (no_put, no_delete) =
-                    (leaves_out(FilterType::Noput), leaves_out(FilterType::Nodelete));
-                let spec = Spec::new(&create.key, &create.range_end, no_put, no_delete);
-                self.creating.push_back(Creating::Asked(style));
-                self.watching.create(create.watch_id, create.start_revision, spec);
+                let watcher = self.create_watcher(&create).await;
+                self.creating.push_back(watcher);
+                return self.queue_rejections();
             }
-            Some(RequestUnion::CancelRequest(cancel)) => self.watching.cancel(cancel.watch_id),
-            Some(RequestUnion::ProgressRequest(_)) => self.watching.progress(),
-            // Like etcd: what is not known is not answered.
+            Some(RequestUnion::CancelRequest(cancel)) => self.hub.cancel(cancel.watch_id),
+            Some(RequestUnion::ProgressRequest(_)) => self.hub.progress(),
+            // As in etcd, an unknown request gets no response.
             None => return,
         }
-        self.unanswered += 1;
+        self.in_flight += 1;
     }
 
-    fn record_watcher(&mut self, create: &rpc::WatchCreateRequest, denial: Option<Error>) {
+    /// Checks a create request, with the caller's token as it is now, and sends it to WatchHub.
+    async fn create_watcher(&mut self, create: &WatchCreateRequest) -> Result<Watcher, String> {
+        // Older releases go on from the oldest revision that there is.
+        if create.start_revision < 0 && release::since(24) {
+            return Err(Error::Compacted.text().to_owned());
+        }
+        let key = if create.key.is_empty() { FIRST_KEY } else { &create.key };
+        let mut watcher = Watcher {
+            owner: None,
+            permitted_at: self.auth_changes.as_ref().map_or(0, |changes| *changes.borrow()),
+            keys: [key, &create.range_end].concat().into(),
+            key_bytes: key.len() as u32,
+            prev_kv: create.prev_kv,
+            fragment: create.fragment,
+            is_progress_due: create.progress_notify.then_some(true),
+            resume_revision: create.start_revision.max(0),
+        };
+        let identity = self.context.authorize(&self.credentials, |auth, caller| {
+            watcher.permit(&auth.view.state(), caller)
+        });
+        let identity = identity.await;
         current_call::record(|record| {
+            let denial = identity.as_ref().err().copied();
             record.watcher_requested(&create.key, &create.range_end, denial);
             let client = record.client();
             if client != self.client {
-                self.watching.set_client(client.clone());
+                self.hub.set_client(client.clone());
                 self.client = client;
             }
         });
+        watcher.owner = identity.map_err(status::watch_denial)?.map(|identity| identity.name);
+
+        let [no_put, no_delete] = [FilterType::Noput, FilterType::Nodelete]
+            .map(|filter| create.filters.contains(&(filter as i32)));
+        let spec = Spec::new(&create.key, &create.range_end, no_put, no_delete);
+        self.hub.create(create.watch_id, create.start_revision, spec);
+        self.in_flight += 1;
+        Ok(watcher)
     }
 
-    fn take(&mut self, notice: Notice) {
-        match notice {
+    fn handle_message(&mut self, message: Notice) {
+        match message {
             Notice::Created { id, revision } => {
-                self.unanswered -= 1;
-                let Some(Creating::Asked(style)) = self.creating.pop_front() else {
-                    unreachable!("answers come in order");
+                self.in_flight -= 1;
+                let Some(Ok(watcher)) = self.creating.pop_front() else {
+                    unreachable!("WatchHub responds in order");
                 };
-                let mut response = self.response(revision, NO_WATCHER);
-                response.created = true;
                 match id {
                     Ok(id) => {
-                        // Users may have changed since it was asked for.
+                        // Users or roles may have changed since the request.
                         if let Some(changes) = &mut self.auth_changes
-                            && *changes.borrow() != style.permitted_at
+                            && *changes.borrow() != watcher.permitted_at
                         {
                             changes.mark_changed();
                         }
-                        self.watchers.insert(id, Box::new(style));
-                        response.watch_id = id;
+                        self.watchers.insert(id, Box::new(watcher));
+                        self.queue(revision, id).created = true;
                     }
-                    Err(refusal) => {
-                        response.canceled = true;
-                        response.cancel_reason = status::watch_refusal(refusal).to_owned();
-                    }
+                    Err(error) => self.queue_rejection(revision, status::watch_refusal(error)),
                 }
-                self.ready.push_back(response);
-                self.answer_denied();
+                self.queue_rejections();
             }
-            Notice::Canceled { id, .. } if self.denied.remove(&id) => self.unanswered -= 1,
+            Notice::Canceled { id, .. } if self.denied.remove(&id) => self.in_flight -= 1,
             Notice::Canceled { id, revision } => {
-                self.unanswered -= 1;
-                self.watchers.remove(&id);
-                let response = self.response(revision, id);
-                self.ready.push_back(rpc::WatchResponse { canceled: true, ..response });
+                self.in_flight -= 1;
+                self.queue_canceled(revision, id);
             }
-            Notice::Done => self.unanswered -= 1,
-            // etcd leaves the header's revision at 0 here.
+            Notice::Done => self.in_flight -= 1,
             Notice::Compacted { id, .. } if self.denied.remove(&id) => {}
             Notice::Compacted { id, compact_revision } => {
-                self.watchers.remove(&id);
-                let response = self.response(0, id);
-                self.ready.push_back(rpc::WatchResponse {
-                    canceled: true,
-                    compact_revision,
-                    ..response
-                });
+                // etcd leaves the header's revision at 0 here.
+                self.queue_canceled(0, id).compact_revision = compact_revision;
             }
             Notice::Progress { id, .. } if self.denied.contains(&id) => {}
             Notice::Progress { id, revision } => {
-                let id = if id == EVERY_WATCHER { NO_WATCHER } else { id };
-                let response = self.response(revision, id);
-                self.ready.push_back(response);
+                self.queue(revision, if id == EVERY_WATCHER { NO_WATCHER } else { id });
             }
             Notice::Events(Delivery { items }) => self.items = items.into(),
         }
     }
 
-    fn response(&self, revision: i64, watch_id: i64) -> rpc::WatchResponse {
-        let mut header = rpc::ResponseHeader { revision, ..Default::default() };
-        self.context.fill_identity(&mut header);
-        rpc::WatchResponse { header: Some(header), watch_id, ..Default::default() }
+    /// Queues an empty response, which is a progress notification unless the caller changes it.
+    fn queue(&mut self, revision: i64, watch_id: i64) -> &mut rpc::WatchResponse {
+        let header = Some(self.context.header_at(revision));
+        self.ready.push_back(rpc::WatchResponse { header, watch_id, ..Default::default() });
+        self.ready.back_mut().expect("it was just queued")
     }
 
-    /// Whether the caller may make a watcher, by their token as it is now.
-    async fn permit_anew(&self, style: &mut Style) -> rusd_base::error::Result<()> {
-        let Some(authority) = self.context.authority() else { return Ok(()) };
-        let identity = current_call::identify(&authority, &self.credentials).await?;
-        let caller = identity.as_ref().map_or(Caller::default(), Identity::caller);
-        let state = authority.view.state();
-        style.permit(&state, &caller)?;
-        style.owner = identity.map(|identity| identity.name);
-        Ok(())
+    /// Removes a watcher, and queues its last response.
+    fn queue_canceled(&mut self, revision: i64, id: i64) -> &mut rpc::WatchResponse {
+        self.watchers.remove(&id);
+        let response = self.queue(revision, id);
+        response.canceled = true;
+        response
     }
 
-    /// Denials at the head of the queue have nothing to wait for.
-    fn answer_denied(&mut self) {
-        while let Some(Creating::Denied(reason)) = self.creating.front_mut() {
-            let cancel_reason = std::mem::take(reason);
-            self.creating.pop_front();
-            let response = self.response(self.context.reads.reader.revision(), NO_WATCHER);
-            self.ready.push_back(rpc::WatchResponse {
-                created: true,
-                canceled: true,
-                cancel_reason,
-                ..response
-            });
+    fn queue_rejection(&mut self, revision: i64, reason: impl Into<String>) {
+        let response = self.queue(revision, NO_WATCHER);
+        (response.created, response.canceled, response.cancel_reason) = (true, true, reason.into());
+    }
+
+    /// Queues the rejections that no earlier create request holds back.
+    fn queue_rejections(&mut self) {
+        while let Some(Err(_)) = self.creating.front()
+            && let Some(Err(reason)) = self.creating.pop_front()
+        {
+            self.queue_rejection(self.context.reads.reader.revision(), reason);
         }
     }
 
-    /// Ends watchers whose owner may no longer read what they see. If such a watcher dates from
+    /// Cancels the watchers whose owner may no longer read their keys. If such a watcher dates from
     /// before authentication was enabled, the whole stream ends instead: its client had no way to
     /// get a token, and logs in when it opens the next one.
     ///
     /// DEVIATION: in etcd they go on.
-    async fn look_at_permissions(&mut self) {
-        if let Some(changes) = &mut self.auth_changes {
-            changes.mark_unchanged();
-        }
-        let Some(authority) = self.context.authority() else { return };
+    async fn recheck_permissions(&mut self) {
+        let Some(auth) = self.context.enabled_auth() else { return };
         let (mut denied, mut needs_login) = (Vec::new(), false);
-        for (&id, style) in &mut self.watchers {
-            let predates_auth = style.owner.is_none();
+        for (&id, watcher) in &mut self.watchers {
+            let predates_auth = watcher.owner.is_none();
             if predates_auth {
-                // Made while authentication was off.
-                let identity = current_call::identify(&authority, &self.credentials).await;
-                style.owner = identity.ok().flatten().map(|identity| identity.name);
+                let identity = current_call::identify(&auth, &self.credentials).await;
+                watcher.owner = identity.ok().flatten().map(|identity| identity.name);
             }
-            let state = authority.view.state();
-            let caller = style
-                .owner
-                .as_ref()
-                .map_or(Caller::default(), |name| Caller { name, revision: state.revision() });
-            let allowed = style.permit(&state, &caller);
-            match allowed {
+            let state = auth.view.state();
+            let owner = watcher.owner.as_ref();
+            let caller = owner.map(|name| Caller { name, revision: state.revision() });
+            match watcher.permit(&state, &caller.unwrap_or_default()) {
                 Ok(()) => {}
                 Err(_) if predates_auth => needs_login = true,
-                Err(refusal) => denied.push((id, status::watch_denial(refusal))),
+                Err(error) => denied.push((id, status::watch_denial(error))),
             }
         }
-        for (id, cancel_reason) in denied {
-            self.watchers.remove(&id);
+        for (id, reason) in denied {
             self.ready.retain(|ready| ready.watch_id != id || ready.created);
-            let response = self.response(self.context.reads.reader.revision(), id);
-            self.ready.push_back(rpc::WatchResponse { canceled: true, cancel_reason, ..response });
+            self.queue_canceled(self.context.reads.reader.revision(), id).cancel_reason = reason;
             self.denied.insert(id);
-            self.watching.cancel(id);
-            self.unanswered += 1;
+            self.hub.cancel(id);
+            self.in_flight += 1;
         }
         if needs_login {
             let _ = tokio::time::timeout(LAST_PROGRESS_TIMEOUT, self.queue_last_progress()).await;
@@ -380,52 +336,48 @@ impl Session {
     /// compacted, or is that of its "created" response, whose events clientv3 would request.
     async fn queue_last_progress(&mut self) {
         let oldest = self.context.reads.reader.compact_revision().max(1);
-        let stale = self.watchers.iter().filter(|(_, style)| style.resume_revision < oldest);
+        let stale = self.watchers.iter().filter(|(_, watcher)| watcher.resume_revision < oldest);
         let mut stale: BTreeSet<i64> = stale.map(|(id, _)| *id).collect();
-        stale.iter().for_each(|id| self.watching.progress_of(*id));
+        stale.iter().for_each(|id| self.hub.progress_of(*id));
         // WatchHub responds in order, so its response to this comes after those notifications.
-        self.watching.progress();
-        self.unanswered += 1;
+        self.hub.progress();
+        self.in_flight += 1;
         loop {
             for item in std::mem::take(&mut self.items) {
                 if let Some(first) = item.events.first().filter(|_| stale.remove(&item.id)) {
-                    self.ready.push_back(self.response(first.mod_revision - 1, item.id));
+                    self.queue(first.mod_revision - 1, item.id);
                 }
             }
-            if self.unanswered == 0 {
+            if self.in_flight == 0 {
                 return;
             }
-            match self.watching.next().await {
+            match self.hub.next().await {
                 Some(Notice::Events(Delivery { items })) => self.items = items.into(),
                 Some(Notice::Progress { id, revision }) if stale.remove(&id) => {
-                    self.ready.push_back(self.response(revision, id));
+                    self.queue(revision, id);
                 }
                 Some(Notice::Progress { .. } | Notice::Compacted { .. }) => {}
                 Some(Notice::Canceled { id, .. }) => {
                     stale.remove(&id);
-                    self.unanswered -= 1;
+                    self.in_flight -= 1;
                 }
-                Some(Notice::Created { .. } | Notice::Done) => self.unanswered -= 1,
+                Some(Notice::Created { .. } | Notice::Done) => self.in_flight -= 1,
                 None => return,
             }
         }
     }
 
-    async fn respond(&mut self, item: Item) -> Result<(), Status> {
-        let times = release::minor().times_requests;
-        let begun = times.then(|| SystemClock.now());
-        let mut response = self.response(item.revision, item.id);
-        let Some(style) = self.watchers.get_mut(&item.id) else {
-            return Ok(());
-        };
-        if style.progress.is_some() {
-            // News of the watcher themselves say how far it is.
-            style.progress = Some(false);
-        }
-        let fragment = style.fragment;
+    /// Queues a response with the events of `item`. Those that do not fit go back to `items`.
+    async fn queue_events(&mut self, item: Item) -> Result<(), Status> {
+        let begun = release::minor().times_requests.then(|| SystemClock.now());
+        let (watch_id, mut header) = (item.id, self.context.header_at(item.revision));
+        let Some(watcher) = self.watchers.get_mut(&watch_id) else { return Ok(()) };
+        // The events themselves show the watcher's progress.
+        watcher.is_progress_due = watcher.is_progress_due.and(Some(false));
         // Fragments keep the messages small, so only memory needs a bound.
-        let bytes_max = if fragment { WATCH_PASS_BYTES_MAX } else { WATCH_RESPONSE_BYTES_MAX };
-        let (events, mut item) = if !style.prev_kv {
+        let bytes_max =
+            if watcher.fragment { WATCH_PASS_BYTES_MAX } else { WATCH_RESPONSE_BYTES_MAX };
+        let (events, mut item) = if !watcher.prev_kv {
             (leading_revisions(&item.events, bytes_max, Event::encoded), item)
         } else if item.events.len() <= PREV_ROWS_INLINE_MAX {
             (with_prev(&self.context, &item.events, bytes_max), item)
@@ -435,63 +387,51 @@ impl Session {
             threads::blocking(lookup).await.map_err(|error| Status::internal(error.to_string()))?
         };
         let count = events.len();
-        response.events = events;
         if let Some(last) = item.events[..count].last() {
-            style.resume_revision = last.mod_revision + 1;
+            watcher.resume_revision = last.mod_revision + 1;
         }
         if count < item.events.len() {
             // A client may resume after the header's revision, so it must not cover the rest.
-            response.header.get_or_insert_default().revision = item.events[count - 1].mod_revision;
+            header.revision = item.events[count - 1].mod_revision;
             item.events.drain(..count);
             self.items.push_front(item);
         }
-        if fragment {
+        let header = Some(header);
+        let response = rpc::WatchResponse { header, watch_id, events, ..Default::default() };
+        if watcher.fragment {
             self.ready.extend(fragments(response, self.context.message_bytes_max()));
         } else {
             self.ready.push_back(response);
         }
-        if let Some(begun) = begun {
-            let took = SystemClock.now().duration_since(begun).as_secs_f64();
-            metrics().watch_send.observe(took);
-            metrics().watch_send_event.observe(took / count.max(1) as f64);
+        if let Some(seconds) = begun.map(|begun| begun.elapsed().as_secs_f64()) {
+            metrics().watch_send.observe(seconds);
+            metrics().watch_send_event.observe(seconds / count.max(1) as f64);
         }
         Ok(())
     }
 
-    /// etcd v3.5.17 `v3rpc/watch.go` sendLoop: a watcher that had events since the last look gets
-    /// no notice.
-    fn look_for_progress(&mut self) {
-        for (&id, style) in &mut self.watchers {
-            if let Some(due) = &mut style.progress
-                && !std::mem::replace(due, true)
-            {
-                continue;
-            }
-            if style.progress.is_some() {
-                self.watching.progress_of(id);
+    /// Requests a progress notification for each watcher that wants them, unless it has had events
+    /// since the last tick (etcd v3.5.17 `v3rpc/watch.go` sendLoop).
+    fn request_progress(&mut self) {
+        for (&id, watcher) in &mut self.watchers {
+            if watcher.is_progress_due.as_mut().is_some_and(|due| std::mem::replace(due, true)) {
+                self.hub.progress_of(id);
             }
         }
     }
 }
 
-/// Returns when users or roles have changed; the change is still to be looked at.
-async fn changed(changes: &mut Option<watch::Receiver<u64>>) {
-    if let Some(changes) = changes
-        && changes.changed().await.is_ok()
-    {
-        changes.mark_changed();
-        return;
-    }
-    std::future::pending().await
+/// Waits until users or roles have changed, and leaves the change marked. `None` if they never do.
+async fn changed(changes: &mut Option<watch::Receiver<u64>>) -> Option<()> {
+    let changes = changes.as_mut()?;
+    changes.changed().await.ok().map(|()| changes.mark_changed())
 }
 
-async fn asked(
-    requests: &mut Option<Streaming<rpc::WatchRequest>>,
-) -> Result<Option<rpc::WatchRequest>, Status> {
-    match requests {
-        Some(requests) => next_request(requests, "watch").await,
-        None => std::future::pending().await,
-    }
+/// The client's next request; `None` if it had closed its side before.
+async fn receive(
+    requests: &mut Option<Requests>,
+) -> Option<Result<Option<rpc::WatchRequest>, Status>> {
+    Some(next_request(requests.as_mut()?, "watch").await)
 }
 
 /// [`leading_revisions`] with previous values.
@@ -525,8 +465,8 @@ fn jittered(interval: Duration, stream: u64) -> Duration {
     interval + interval / 10 * (mixed >> 16) as u32 / 65_536
 }
 
-/// Takes a response apart so that none of several events reaches `bytes_max` (etcd v3.5.17
-/// `v3rpc/watch.go` sendFragments). All but the last say that more follows.
+/// Splits a response so that none of several events reaches `bytes_max` (etcd v3.5.17
+/// `v3rpc/watch.go` sendFragments). All but the last have `fragment` set.
 fn fragments(mut whole: rpc::WatchResponse, bytes_max: usize) -> Vec<rpc::WatchResponse> {
     if whole.events.len() < 2 || whole.encoded_len() < bytes_max {
         return vec![whole];

@@ -58,7 +58,7 @@ pub fn messages(
 
 fn message(context: &GrpcContext, mut chunk: RangeResponse) -> RangeStreamResponse {
     if let Some(header) = &mut chunk.header {
-        context.fill_identity(header);
+        *header = context.header_at(header.revision);
     }
     RangeStreamResponse { range_response: Some(chunk) }
 }

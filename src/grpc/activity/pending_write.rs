@@ -1,16 +1,17 @@
-//! Proposals, with their effects recorded for the statistics and the audit log.
+//! Records the effects of a proposal for the statistics and the audit log.
 //!
 //! A proposal may be applied after its client has gone. With an audit log it is therefore followed
 //! to its end on a task of its own, so that its line has the real result.
 
-use super::{CallRecord, WritePlan, admin_target, current_call, result_of_proposal};
-use crate::actors::handle::{Answer, NodeHandle};
+use super::audit_rules::{admin_target, result_of_proposal};
+use super::{CallRecord, current_call, write_plan::WritePlan};
+use crate::actors::handle::NodeHandle;
 use crate::grpc::middleware::observer::Call;
-use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use rusd_base::error::Result;
 use rusd_mvcc::Reader;
 use rusd_obs::audit::AuditResult;
-use rusd_pb::etcdserverpb as rpc;
+use rusd_pb::etcdserverpb::InternalRaftRequest;
 use rusd_state::apply::Reply;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,77 +24,43 @@ use tokio::sync::Semaphore;
 const ORPHANS_MAX: usize = 1024;
 static ORPHANS: Semaphore = Semaphore::const_new(ORPHANS_MAX);
 
-/// Proposes `entry` for the current call.
-pub(crate) fn propose<'a>(
-    node: &'a NodeHandle,
-    reader: &Reader,
-    entry: rpc::InternalRaftRequest,
-) -> impl Future<Output = Result<Reply>> + Send + use<'a> {
-    let (reply, write) = match PendingWrite::begin(node, reader, &entry) {
-        Some(write) if write.is_audited() => (audited(node.clone(), Box::new(entry), write), None),
-        write => (node.propose(entry), write),
-    };
-    // Not an `async` block, which would hold each of these twice while the call waits.
-    current_call::raft_wait(reply).inspect(move |reply| {
-        if let Some(write) = write {
-            write.end(node, reply);
-        }
-    })
-}
-
-fn audited<'a>(
-    node: NodeHandle,
-    entry: Box<rpc::InternalRaftRequest>,
-    write: PendingWrite,
-) -> Answer<'a, Result<Reply>> {
-    Box::pin(FinishOnDrop(Some(Box::pin(async move {
-        let reply = node.propose(*entry).await;
-        write.end(&node, &reply);
-        reply
-    }))))
-}
-
 /// A proposed write to keys or leases. If it is dropped before its end, its result is unknown.
-struct PendingWrite {
-    call: Arc<Call>,
-}
+pub struct PendingWrite(Arc<Call>);
 
 impl PendingWrite {
-    fn begin(
-        node: &NodeHandle,
-        reader: &Reader,
-        entry: &rpc::InternalRaftRequest,
-    ) -> Option<PendingWrite> {
+    /// Records that the current call proposes `entry`. `None` if there is no result to record.
+    pub fn begin(node: &NodeHandle, reader: &Reader, entry: &InternalRaftRequest) -> Option<Self> {
         let call = current_call::get()?;
-        let (record, leases) = (call.record()?, node.lease_reader());
-        let is_busy = node.is_busy();
+        let (record, leases, is_busy) = (call.record()?, node.lease_reader(), node.is_busy());
         let Some(plan) = WritePlan::of(entry, reader, leases, record.is_audited(), is_busy) else {
             record.set_admin_target(|| admin_target(entry));
             return None;
         };
         record.proposed(plan);
-        Some(PendingWrite { call })
+        Some(PendingWrite(call))
     }
 
-    fn is_audited(&self) -> bool {
-        self.call.record().is_some_and(|record| record.is_audited())
+    pub fn is_audited(&self) -> bool {
+        self.0.record().is_some_and(CallRecord::is_audited)
     }
 
     fn take_plan(&self) -> Option<(&CallRecord, WritePlan)> {
-        let record = self.call.record()?;
+        let record = self.0.record()?;
         Some((record, record.take_plan()?))
     }
 
-    fn end(self, node: &NodeHandle, reply: &Result<Reply>) {
-        let Some((record, plan)) = self.take_plan() else { return };
-        if let (Ok(Reply::LeaseGrant(grant)), Some(leases)) = (reply, node.lease_reader()) {
+    /// Records `reply`, and returns it.
+    pub fn end(self, node: &NodeHandle, reply: Result<Reply>) -> Result<Reply> {
+        let Some((record, plan)) = self.take_plan() else { return reply };
+        if let (Ok(Reply::LeaseGrant(grant)), Some(leases)) = (&reply, node.lease_reader()) {
             record.activity().lease_granted(grant.id, &record.client(), leases);
         }
         let outcome = plan.outcome(reply.as_ref().ok());
         match reply {
             Ok(_) => record.proposal_ended(outcome, AuditResult::Ok, ""),
-            Err(error) => record.proposal_ended(outcome, result_of_proposal(*error), error.text()),
+            Err(error) => record.proposal_ended(outcome, result_of_proposal(error), error.text()),
         }
+        reply
     }
 }
 
@@ -106,7 +73,7 @@ impl Drop for PendingWrite {
 }
 
 /// A proposal that goes on as a task if it is dropped before its end.
-struct FinishOnDrop(Option<Answer<'static, Result<Reply>>>);
+pub struct FinishOnDrop(pub Option<BoxFuture<'static, Result<Reply>>>);
 
 impl Future for FinishOnDrop {
     type Output = Result<Reply>;
