@@ -1,10 +1,14 @@
 //! The former modules of `rusd::grpc`, and methods that its services no longer use.
 
 use crate::actors::handle::auth::Credentials;
+use crate::grpc::admission::Permit;
 use crate::grpc::context::GrpcContext;
+use parking_lot::Mutex;
 use rusd_base::error::Error;
+use rusd_mvcc::backend::PinUsage;
 use rusd_pb::etcdserverpb as rpc;
 use rusd_state::apply::Reply;
+use std::sync::Arc;
 use tonic::Status;
 
 /// Former modules and names of `rusd::grpc`.
@@ -120,5 +124,21 @@ impl GrpcContext {
     ) -> impl Future<Output = Result<Reply, Status>> + Send {
         let request = Box::new(request);
         async move { self.propose_by(self.identify(credentials).await?, *request).await }
+    }
+}
+
+#[doc(hidden)]
+impl Permit {
+    #[deprecated = "a reader that holds the lock blocks the timer; use `limit_pins`"]
+    pub fn share<C: Send + 'static>(
+        &self,
+        cursor: C,
+        refresh: fn(&mut C) -> PinUsage,
+    ) -> Arc<Mutex<C>> {
+        let shared = Arc::new(Mutex::new(cursor));
+        let weak = Arc::downgrade(&shared);
+        let meter = move || weak.upgrade().map(|cursor| refresh(&mut cursor.lock()));
+        self.limit_pins(Arc::new(move || meter().unwrap_or_default()));
+        shared
     }
 }

@@ -5,8 +5,7 @@ use super::{Admission, CHUNK_BYTES, Flow, Result};
 use crate::grpc::activity::Phase;
 use crate::grpc::activity::current_call::PhaseTimer;
 use http::Response;
-use parking_lot::Mutex;
-use rusd_mvcc::backend::{PinMeter, PinUsage};
+use rusd_mvcc::backend::PinMeter;
 use rusd_transport::progress::ProgressBody;
 use rusd_transport::reset::ResetSignal;
 use std::sync::Arc;
@@ -80,19 +79,6 @@ impl Permit {
         if let Some(ticket) = &self.memory {
             self.admission.state.lock().pins.insert(ticket.id, meter);
         }
-    }
-
-    /// Shares a cursor with the timer, which calls `refresh` even while the client is stalled.
-    pub fn share<C: Send + 'static>(
-        &self,
-        cursor: C,
-        refresh: fn(&mut C) -> PinUsage,
-    ) -> Arc<Mutex<C>> {
-        let shared = Arc::new(Mutex::new(cursor));
-        let weak = Arc::downgrade(&shared);
-        let meter = move || weak.upgrade().map(|cursor| refresh(&mut cursor.lock()));
-        self.limit_pins(Arc::new(move || meter().unwrap_or_default()));
-        shared
     }
 
     /// Ties the permit to a response, which the timer resets at `deadline`, or earlier if it stalls

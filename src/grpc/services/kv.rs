@@ -57,12 +57,12 @@ impl rpc::kv_server::Kv for Service {
         };
         match self.read_range(&client, request, delivery, Reader::list).await? {
             (Listed::Whole(response), permit) => {
-                large_response::whole(response, permit, client.wants_gzip)
+                large_response::buffered(response, permit, client.wants_gzip)
             }
             (Listed::Long(cursor), permit) => {
                 let mut response = cursor.response().clone();
                 self.0.fill(&mut response.header);
-                large_response::listed(response, cursor, permit, client.wants_gzip)
+                large_response::streamed(response, *cursor, permit, client.wants_gzip)
             }
         }
     }
@@ -121,7 +121,7 @@ impl rpc::kv_server::Kv for Service {
         let Reply::Put(mut response) = reply else { return Err(unexpected(&reply)) };
 
         self.0.fill(&mut response.header);
-        large_response::whole(response, permit, client.wants_gzip)
+        large_response::buffered(response, permit, client.wants_gzip)
     }
 
     async fn delete_range(
@@ -142,13 +142,13 @@ impl rpc::kv_server::Kv for Service {
         let Reply::DeleteRange(mut response) = reply else { return Err(unexpected(&reply)) };
 
         self.0.fill(&mut response.header);
-        large_response::whole(response, permit, client.wants_gzip)
+        large_response::buffered(response, permit, client.wants_gzip)
     }
 
     async fn txn(&self, request: Request<rpc::TxnRequest>) -> RpcResult<rpc::TxnResponse> {
         let (client, request) = Client::split(request);
         let (response, permit) = self.execute_txn(&client, request).await?;
-        large_response::whole(response, permit, client.wants_gzip)
+        large_response::buffered(response, permit, client.wants_gzip)
     }
 
     async fn compact(

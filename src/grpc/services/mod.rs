@@ -116,7 +116,7 @@ impl Services {
                 other => return status::unknown_service(other).into_http(),
             };
             let Ok(response) = response.await;
-            large_response::sent_in_pieces(response)
+            large_response::take_deferred_body(response)
         })
         .await
     }

@@ -1,9 +1,10 @@
 //! The chunks of a RangeStream, each read once its client has taken those before it.
 
+use super::cursor::CursorSlot;
 use crate::grpc::admission::Permit;
 use crate::grpc::context::GrpcContext;
-use crate::grpc::{status, validate};
-use futures_util::{Stream, stream};
+use crate::grpc::validate;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use rusd_base::error::Error;
 use rusd_mvcc::{Chunks, Reader};
 use rusd_pb::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
@@ -34,31 +35,17 @@ pub fn messages(
     chunk_bytes: u64,
     permit: &Permit,
 ) -> impl Stream<Item = Result<RangeStreamResponse, Status>> + Send + use<> {
-    let rest = rest.map(|chunks| (permit.share(chunks, Chunks::refresh), permit.clone()));
-    stream::try_unfold((Some(first), rest), move |(first, mut rest)| {
-        let context = context.clone();
-        async move {
-            let chunk = match (first, &rest) {
-                (Some(first), _) => first,
-                (None, None) => return Ok(None),
-                (None, Some((chunks, permit))) => {
-                    let chunks = chunks.clone();
-                    let read = permit.run(chunk_bytes, move || chunks.lock().next(chunk_bytes));
-                    let (chunk, is_last) =
-                        read.await?.map_err(|error| status::unreadable(&error))?;
-                    rest = rest.filter(|_| !is_last);
-                    bulk_queue::wait().await;
-                    chunk
-                }
-            };
-            Ok(Some((message(&context, chunk), (None, rest))))
-        }
+    let rest = rest.map(|chunks| CursorSlot::new(chunks, Chunks::refresh, permit));
+    let rest = stream::try_unfold(rest, move |rest| async move {
+        let Some(cursor) = rest else { return Ok(None) };
+        let read = cursor.clone().read(chunk_bytes, move |chunks| chunks.next(chunk_bytes));
+        let (chunk, is_last) = read.await?;
+        let rest = (!is_last).then_some(cursor);
+        bulk_queue::wait().await;
+        Ok(Some((chunk, rest)))
+    });
+    stream::iter([Ok(first)]).chain(rest).map_ok(move |mut chunk| {
+        chunk.header = chunk.header.map(|header| context.header_at(header.revision));
+        RangeStreamResponse { range_response: Some(chunk) }
     })
-}
-
-fn message(context: &GrpcContext, mut chunk: RangeResponse) -> RangeStreamResponse {
-    if let Some(header) = &mut chunk.header {
-        *header = context.header_at(header.revision);
-    }
-    RangeStreamResponse { range_response: Some(chunk) }
 }

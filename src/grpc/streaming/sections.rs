@@ -1,8 +1,9 @@
-//! Long messages taken apart: their rows go out from where they lie, instead of being copied into
-//! one message first.
+//! Encodes a large message in sections, so that its rows are not copied into one buffer first.
 
+use super::cursor::CursorSlot;
+use crate::grpc::admission::{CHUNK_BYTES, Permit};
 use bytes::{Bytes, BytesMut};
-use parking_lot::Mutex;
+use futures_util::future::BoxFuture;
 use prost::Message;
 use prost::encoding::{WireType, bytes as bytes_field, encode_key, encode_varint};
 use rpc::response_op::Response;
@@ -10,6 +11,7 @@ use rusd_mvcc::Listing;
 use rusd_pb::etcdserverpb as rpc;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use tonic::Status;
 
 /// Numbers of fields in etcd's `rpc.proto`.
 const RANGE_KVS: u32 = 2;
@@ -21,180 +23,201 @@ const OP_PUT: u32 = 2;
 const OP_DELETE_RANGE: u32 = 3;
 const OP_TXN: u32 = 4;
 
-/// A part of an encoded message.
-pub(crate) enum Section {
-    Encoded(BytesMut),
-    /// Each a field with this number.
-    Rows(u32, std::vec::IntoIter<Bytes>),
-    /// Those that are still to be read.
-    Listed(Arc<Mutex<Listing>>),
+enum Section {
+    Encoded(Bytes),
+    /// Rows in memory, each a field with this number.
+    Rows(u32, VecDeque<Bytes>),
+    Cursor(ReadAhead),
 }
 
-/// The parts of an encoded message, in their order.
+/// The rest of a message that is being sent.
 #[derive(Default)]
-pub(crate) struct Sections(pub(super) VecDeque<Section>);
+pub struct Sections {
+    queue: VecDeque<Section>,
+    /// Encoded fields that follow the queue.
+    tail: BytesMut,
+}
 
 impl Sections {
-    /// Those of an answer whose rows are in `listing`.
-    pub(crate) fn listed(answer: rpc::RangeResponse, listing: Arc<Mutex<Listing>>) -> Sections {
+    /// A range response whose rows `cursor` has yet to read.
+    pub fn with_cursor(mut response: rpc::RangeResponse, cursor: Listing, permit: &Permit) -> Self {
+        let cost_bytes = CHUNK_BYTES.max(cursor.bytes() / cursor.len().max(1) as u64);
+        let cursor = Some(CursorSlot::new(cursor, Listing::refresh, permit));
         let mut sections = Sections::default();
         // Fields go in the order of their numbers, as always: the header, the rows, the rest.
-        let header = rpc::RangeResponse { header: answer.header, ..Default::default() };
-        sections.encode(&header);
-        sections.0.push_back(Section::Listed(listing));
-        sections.encode(&rpc::RangeResponse { header: None, ..answer });
+        sections.encode(&rpc::RangeResponse { header: response.header.take(), ..<_>::default() });
+        sections.push(Section::Cursor(ReadAhead { cursor, cost_bytes, pending: None }));
+        sections.encode(&response);
         sections
     }
 
-    /// Where what is encoded goes on.
-    fn tail(&mut self) -> &mut BytesMut {
-        if !matches!(self.0.back(), Some(Section::Encoded(_))) {
-            self.0.push_back(Section::Encoded(BytesMut::new()));
+    pub fn encoded(blocks: Vec<Bytes>) -> Self {
+        Self { queue: blocks.into_iter().map(Section::Encoded).collect(), tail: BytesMut::new() }
+    }
+
+    /// The next chunk of the message; `None` at its end.
+    pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, Status> {
+        while let Some(section) = self.queue.front_mut() {
+            let chunk = match section {
+                Section::Encoded(encoded) => std::mem::take(encoded),
+                Section::Rows(field, rows) => encode_rows(*field, rows),
+                Section::Cursor(rows) => rows.next().await?,
+            };
+            if !chunk.is_empty() {
+                return Ok(Some(chunk));
+            }
+            self.queue.pop_front();
         }
-        match self.0.back_mut() {
-            Some(Section::Encoded(tail)) => tail,
-            _ => unreachable!("one was put there"),
-        }
+        Ok(Some(std::mem::take(&mut self.tail).freeze()).filter(|tail| !tail.is_empty()))
+    }
+
+    fn push(&mut self, section: Section) {
+        self.queue.extend([Section::Encoded(std::mem::take(&mut self.tail).freeze()), section]);
     }
 
     fn encode(&mut self, message: &impl Message) {
-        let tail = self.tail();
-        tail.reserve(message.encoded_len());
-        message.encode(tail).expect("a buffer that grows has room");
+        self.tail.reserve(message.encoded_len());
+        message.encode(&mut self.tail).expect("the buffer grows");
     }
 
-    /// What stands before a message within this one.
-    fn begin(&mut self, field: u32, message: &impl Message) {
-        encode_key(field, WireType::LengthDelimited, self.tail());
-        encode_varint(message.encoded_len() as u64, self.tail());
+    /// Encodes the key and the length of a nested message.
+    fn begin_nested(&mut self, field: u32, message: &impl Message) {
+        encode_key(field, WireType::LengthDelimited, &mut self.tail);
+        encode_varint(message.encoded_len() as u64, &mut self.tail);
+    }
+
+    fn nested(&mut self, field: u32, message: impl SplitEncode) {
+        self.begin_nested(field, &message);
+        message.split_encode(self);
     }
 }
 
-/// An answer that may be long.
-pub(crate) trait Apart: Message + Default {
-    /// Encodes all but the rows.
-    fn apart(self, into: &mut Sections);
+/// Reads the rows of a range on a worker, one chunk ahead of the client.
+struct ReadAhead {
+    /// `None` after the last row.
+    cursor: Option<Arc<CursorSlot<Listing>>>,
+    /// The cost of one read: a row that is larger than a chunk is read whole.
+    cost_bytes: u64,
+    /// Yields the next chunk, and whether it is the last.
+    pending: Option<BoxFuture<'static, Result<(Bytes, bool), Status>>>,
 }
 
-impl Apart for rpc::RangeResponse {
-    fn apart(mut self, into: &mut Sections) {
-        let rows = std::mem::take(&mut self.kvs);
+impl ReadAhead {
+    /// The next rows; empty after the last.
+    async fn next(&mut self) -> Result<Bytes, Status> {
+        let Some(cursor) = self.cursor.take() else { return Ok(Bytes::new()) };
+        let start = || -> BoxFuture<'static, _> {
+            Box::pin(cursor.clone().read(self.cost_bytes, |cursor| {
+                Ok((cursor.read(CHUNK_BYTES as usize)?, cursor.is_empty()))
+            }))
+        };
+        let (chunk, is_last) = self.pending.take().unwrap_or_else(start).await?;
+        if !is_last {
+            (self.pending, self.cursor) = (Some(start()), Some(cursor));
+        }
+        Ok(chunk)
+    }
+}
+
+/// Encodes as many of `rows` as fit into a chunk, and at least one if there is any.
+fn encode_rows(field: u32, rows: &mut VecDeque<Bytes>) -> Bytes {
+    let bytes_max = if rows.is_empty() { 0 } else { CHUNK_BYTES as usize };
+    let mut chunk = BytesMut::with_capacity(bytes_max);
+    while let Some(row) = rows.front()
+        && (chunk.is_empty() || chunk.len() + bytes_field::encoded_len(field, row) <= bytes_max)
+    {
+        bytes_field::encode(field, row, &mut chunk);
+        rows.pop_front();
+    }
+    chunk.freeze()
+}
+
+/// A response that may be large.
+pub trait SplitEncode: Message + Default {
+    /// Appends the response to `into`. All but its rows is encoded at once.
+    fn split_encode(self, into: &mut Sections);
+}
+
+impl SplitEncode for rpc::RangeResponse {
+    fn split_encode(mut self, into: &mut Sections) {
         into.encode(&rpc::RangeResponse { header: self.header.take(), ..Default::default() });
-        into.0.push_back(Section::Rows(RANGE_KVS, rows.into_iter()));
+        into.push(Section::Rows(RANGE_KVS, std::mem::take(&mut self.kvs).into()));
         into.encode(&self);
     }
 }
 
-impl Apart for rpc::PutResponse {
-    fn apart(mut self, into: &mut Sections) {
+impl SplitEncode for rpc::PutResponse {
+    fn split_encode(mut self, into: &mut Sections) {
         let row = Some(std::mem::take(&mut self.prev_kv)).filter(|row| !row.is_empty());
         into.encode(&self);
-        into.0.push_back(Section::Rows(PUT_PREV_KV, Vec::from_iter(row).into_iter()));
+        into.push(Section::Rows(PUT_PREV_KV, row.into_iter().collect()));
     }
 }
 
-impl Apart for rpc::DeleteRangeResponse {
-    fn apart(mut self, into: &mut Sections) {
+impl SplitEncode for rpc::DeleteRangeResponse {
+    fn split_encode(mut self, into: &mut Sections) {
         let rows = std::mem::take(&mut self.prev_kvs);
         into.encode(&self);
-        into.0.push_back(Section::Rows(DELETE_PREV_KVS, rows.into_iter()));
+        into.push(Section::Rows(DELETE_PREV_KVS, rows.into()));
     }
 }
 
-impl Apart for rpc::TxnResponse {
-    fn apart(mut self, into: &mut Sections) {
+impl SplitEncode for rpc::TxnResponse {
+    fn split_encode(mut self, into: &mut Sections) {
         let responses = std::mem::take(&mut self.responses);
         into.encode(&self);
         for op in responses {
-            into.begin(TXN_RESPONSES, &op);
+            into.begin_nested(TXN_RESPONSES, &op);
             match op.response {
-                Some(Response::ResponseRange(range)) => {
-                    into.begin(OP_RANGE, &range);
-                    range.apart(into);
-                }
-                Some(Response::ResponsePut(put)) => {
-                    into.begin(OP_PUT, &put);
-                    put.apart(into);
-                }
-                Some(Response::ResponseDeleteRange(deleted)) => {
-                    into.begin(OP_DELETE_RANGE, &deleted);
-                    deleted.apart(into);
-                }
-                Some(Response::ResponseTxn(txn)) => {
-                    into.begin(OP_TXN, &txn);
-                    txn.apart(into);
-                }
+                Some(Response::ResponseRange(range)) => into.nested(OP_RANGE, range),
+                Some(Response::ResponsePut(put)) => into.nested(OP_PUT, put),
+                Some(Response::ResponseDeleteRange(delete)) => into.nested(OP_DELETE_RANGE, delete),
+                Some(Response::ResponseTxn(txn)) => into.nested(OP_TXN, txn),
                 None => {}
             }
         }
     }
 }
 
-/// The next of these rows, as fields with a number: as many as fit into so many bytes, and one at
-/// least.
-pub(crate) fn some_rows(field: u32, rows: &mut std::vec::IntoIter<Bytes>, bytes: usize) -> Bytes {
-    let mut piece = BytesMut::with_capacity(bytes);
-    while let Some(row) = rows.as_slice().first()
-        && (piece.is_empty() || piece.len() + bytes_field::encoded_len(field, row) <= bytes)
-    {
-        bytes_field::encode(field, row, &mut piece);
-        drop(rows.next());
-    }
-    piece.freeze()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn joined(message: impl Apart, bytes: usize) -> Vec<u8> {
-        let (mut sections, mut all) = (Sections::default(), Vec::new());
-        message.apart(&mut sections);
-        for section in sections.0 {
-            match section {
-                Section::Encoded(encoded) => all.extend_from_slice(&encoded),
-                Section::Rows(field, mut rows) => {
-                    while rows.len() > 0 {
-                        all.extend_from_slice(&some_rows(field, &mut rows, bytes));
-                    }
-                }
-                Section::Listed(_) => panic!("none is listed"),
-            }
+    async fn check(message: impl SplitEncode) {
+        let (expected, mut sections) = (message.encode_to_vec(), Sections::default());
+        message.split_encode(&mut sections);
+        let mut joined = Vec::new();
+        while let Some(chunk) = sections.next_chunk().await.unwrap() {
+            joined.extend_from_slice(&chunk);
         }
-        all
+        assert!(joined == expected);
     }
 
-    #[test]
-    fn the_parts_are_the_message() {
-        let rows =
-            |count| -> Vec<Bytes> { (0..count).map(|len| Bytes::from(vec![7; len])).collect() };
-        let header = Some(rpc::ResponseHeader { revision: 7, ..Default::default() });
-        let range = rpc::RangeResponse { header, kvs: rows(300), more: true, count: 900 };
-        let deleted = rpc::DeleteRangeResponse { header, deleted: 3, prev_kvs: rows(200) };
-        let op = |response| rpc::ResponseOp { response: Some(response) };
-        let inner = rpc::TxnResponse {
-            succeeded: true,
-            responses: vec![
-                op(Response::ResponsePut(rpc::PutResponse {
-                    header,
-                    prev_kv: rows(9).pop().unwrap(),
-                })),
+    #[tokio::test]
+    async fn chunks_add_up_to_the_encoded_message() {
+        // Rows that all fit into one chunk, that fill several, and that exceed one.
+        for row_bytes in [1, 3_000, 20_000] {
+            let row = |n: usize| Bytes::from(vec![7; n * row_bytes]);
+            let rows = |count| (0..count).map(row).collect();
+            let header = Some(rpc::ResponseHeader { revision: 7, ..Default::default() });
+            let range = rpc::RangeResponse { header, kvs: rows(30), more: true, count: 900 };
+            let deleted = rpc::DeleteRangeResponse { header, deleted: 3, prev_kvs: rows(20) };
+            let op = |response| rpc::ResponseOp { response: Some(response) };
+            let responses = vec![
+                op(Response::ResponsePut(rpc::PutResponse { header, prev_kv: row(8) })),
                 op(Response::ResponseRange(rpc::RangeResponse::default())),
                 op(Response::ResponseDeleteRange(deleted.clone())),
                 rpc::ResponseOp { response: None },
-            ],
-            header: None,
-        };
-        let responses = vec![
-            op(Response::ResponseTxn(inner)),
-            op(Response::ResponseRange(range.clone())),
-            op(Response::ResponseTxn(rpc::TxnResponse::default())),
-        ];
-        let txn = rpc::TxnResponse { header, succeeded: false, responses };
-        for bytes in [1, 1_000, 100_000] {
-            assert_eq!(joined(range.clone(), bytes), range.encode_to_vec());
-            assert_eq!(joined(deleted.clone(), bytes), deleted.encode_to_vec());
-            assert_eq!(joined(txn.clone(), bytes), txn.encode_to_vec());
+            ];
+            let inner = rpc::TxnResponse { header: None, succeeded: true, responses };
+            let responses = vec![
+                op(Response::ResponseTxn(inner)),
+                op(Response::ResponseRange(range.clone())),
+                op(Response::ResponseTxn(rpc::TxnResponse::default())),
+            ];
+            check(range).await;
+            check(deleted).await;
+            check(rpc::TxnResponse { header, succeeded: false, responses }).await;
         }
     }
 }

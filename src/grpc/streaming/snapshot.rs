@@ -1,4 +1,4 @@
-//! Maintenance.Snapshot: an image of the store in messages of 32 KiB, and its SHA-256 behind it.
+//! Maintenance.Snapshot: an image of the store in messages of 32 KiB, and its SHA-256 after it.
 //!
 //! The image is made on a blocking thread, a few messages at a time, while the client takes those
 //! before: a slow client costs their memory and no thread. When it goes away the image goes with
@@ -6,15 +6,14 @@
 
 use crate::grpc::status;
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use futures_util::{FutureExt as _, Stream, stream};
+use futures_util::{FutureExt as _, Stream, StreamExt as _, TryFutureExt as _};
+use futures_util::{TryStreamExt as _, stream};
 use ring::digest::{Context, SHA256};
 use rusd_base::clock::{Clock, SystemClock};
 use rusd_base::threads;
 use rusd_obs::metrics::metrics;
 use rusd_pb::etcdserverpb::SnapshotResponse;
 use rusd_storage::image::Image;
-use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 use tonic::Status;
@@ -29,7 +28,7 @@ const RATE_EXPECTED: u64 = 100 * 1024 * 1024;
 /// … and longer than this.
 const SLOW_MIN: Duration = Duration::from_secs(30);
 
-/// The messages of a snapshot, each with the version of what is stored, if members tell that.
+/// The messages of a snapshot, each with the storage version, which is empty before 3.6.
 /// `open` begins the image; it may block.
 pub fn messages<F>(
     version: String,
@@ -38,44 +37,24 @@ pub fn messages<F>(
 where
     F: FnOnce() -> Result<Box<dyn Image>, String> + Send + 'static,
 {
-    let begin = Step::Begin(Box::new(open));
-    stream::try_unfold((begin, version), |(mut step, version)| async {
-        loop {
-            step = match step {
-                Step::Begin(open) => {
-                    let begun = SystemClock.now();
-                    let image = blocking(open).await?;
-                    Step::of(Box::new(Sending::new(image, version.clone(), begun)))
-                }
-                Step::Send(mut ready, next) => {
-                    if let Some(message) = ready.pop_front() {
-                        return Ok(Some((message, (Step::Send(ready, next), version))));
-                    }
-                    let sending = next.await?;
-                    if sending.done && sending.ready.is_empty() {
-                        sending.log_end();
-                        return Ok(None);
-                    }
-                    Step::of(sending.watched())
-                }
-            };
-        }
-    })
-}
-
-type Open = Box<dyn FnOnce() -> Result<Box<dyn Image>, String> + Send>;
-
-enum Step {
-    Begin(Open),
-    /// Messages, and the work on the next ones.
-    Send(VecDeque<SnapshotResponse>, BoxFuture<'static, Result<Box<Sending>, Status>>),
-}
-
-impl Step {
-    fn of(mut sending: Box<Sending>) -> Step {
-        let ready = std::mem::take(&mut sending.ready);
-        Step::Send(ready, blocking(move || sending.fill().map(|()| sending)).boxed())
-    }
+    let fill = |mut transfer: Box<Transfer>| blocking(move || transfer.fill().map(|()| transfer));
+    let batches = async move {
+        let begun = SystemClock.now();
+        let transfer = Box::new(Transfer::new(blocking(open).await?, version, begun));
+        Ok(stream::try_unfold(fill(transfer), move |filled| async move {
+            let mut transfer = filled.await?;
+            let batch = std::mem::take(&mut transfer.ready);
+            if transfer.done && batch.is_empty() {
+                transfer.log_end();
+                return Ok::<_, Status>(None);
+            }
+            if let (Some(total), None) = (transfer.total, &transfer.watch) {
+                transfer.watch = Some(tokio::spawn(warn_while_slow(total, begun)));
+            }
+            Ok(Some((stream::iter(batch).map(Ok), fill(transfer))))
+        }))
+    };
+    batches.try_flatten_stream().try_flatten()
 }
 
 /// The work begins at once.
@@ -90,14 +69,14 @@ fn blocking<T: Send + 'static>(
     })
 }
 
-struct Sending {
+struct Transfer {
     image: Box<dyn Image>,
     version: String,
     sha: Context,
     /// Bytes of the image, once they are known.
     total: Option<u64>,
     left: u64,
-    ready: VecDeque<SnapshotResponse>,
+    ready: Vec<SnapshotResponse>,
     /// Everything is in `ready` or gone.
     done: bool,
     begun: Instant,
@@ -105,15 +84,15 @@ struct Sending {
     watch: Option<JoinHandle<()>>,
 }
 
-impl Sending {
-    fn new(image: Box<dyn Image>, version: String, begun: Instant) -> Sending {
-        Sending {
+impl Transfer {
+    fn new(image: Box<dyn Image>, version: String, begun: Instant) -> Transfer {
+        Transfer {
             image,
             version,
             sha: Context::new(&SHA256),
             total: None,
             left: 0,
-            ready: VecDeque::new(),
+            ready: Vec::new(),
             done: false,
             begun,
             watch: None,
@@ -155,15 +134,7 @@ impl Sending {
 
     fn push(&mut self, blob: Bytes) {
         let (remaining_bytes, version) = (self.left, self.version.clone());
-        self.ready.push_back(SnapshotResponse { header: None, remaining_bytes, blob, version });
-    }
-
-    /// Has somebody look at the time from now on, if the size is known.
-    fn watched(mut self: Box<Self>) -> Box<Self> {
-        if let (Some(total), None) = (self.total, &self.watch) {
-            self.watch = Some(tokio::spawn(warn_while_slow(total, self.begun)));
-        }
-        self
+        self.ready.push(SnapshotResponse { header: None, remaining_bytes, blob, version });
     }
 
     fn log_end(&self) {
@@ -171,16 +142,15 @@ impl Sending {
         tracing::info!(
             "total-bytes" = bytes,
             size = human(bytes),
-            took = ?SystemClock.now().duration_since(self.begun),
+            took = ?self.begun.elapsed(),
             "successfully sent database snapshot to client"
         );
     }
 }
 
-impl Drop for Sending {
+impl Drop for Transfer {
     fn drop(&mut self) {
-        let took = SystemClock.now().duration_since(self.begun);
-        metrics().backend_snapshot.observe(took.as_secs_f64());
+        metrics().backend_snapshot.observe(self.begun.elapsed().as_secs_f64());
         if let Some(watch) = &self.watch {
             watch.abort();
         }
@@ -194,7 +164,7 @@ async fn warn_while_slow(bytes: u64, begun: Instant) {
     loop {
         late.tick().await;
         tracing::warn!(
-            taking = ?SystemClock.now().duration_since(begun),
+            taking = ?begun.elapsed(),
             bytes,
             size = human(bytes),
             "snapshotting taking too long to transfer"
@@ -221,7 +191,6 @@ fn human(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures_util::StreamExt;
     use std::sync::Arc;
 
     /// Bytes that count up, known after two slices of preparing.
