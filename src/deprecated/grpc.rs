@@ -3,10 +3,13 @@
 use crate::actors::handle::auth::Credentials;
 use crate::grpc::admission::Permit;
 use crate::grpc::context::GrpcContext;
+use crate::grpc::middleware::observer::{Call, Observer};
+use crate::grpc::traces::Trace;
 use parking_lot::Mutex;
 use rusd_base::error::Error;
 use rusd_mvcc::backend::PinUsage;
 use rusd_pb::etcdserverpb as rpc;
+use rusd_pb::methods::Method;
 use rusd_state::apply::Reply;
 use std::sync::Arc;
 use tonic::Status;
@@ -140,5 +143,17 @@ impl Permit {
         let meter = move || weak.upgrade().map(|cursor| refresh(&mut cursor.lock()));
         self.limit_pins(Arc::new(move || meter().unwrap_or_default()));
         shared
+    }
+}
+
+#[doc(hidden)]
+impl Call {
+    #[deprecated = "`layer::watch_over` starts the call"]
+    pub fn start(
+        observer: Arc<dyn Observer>,
+        method: &'static Method,
+        trace: Option<Box<Trace>>,
+    ) -> Arc<Self> {
+        Self::new(observer, method, trace, None, None)
     }
 }

@@ -8,7 +8,7 @@ use http_body_util::Either;
 use hyper::body::Incoming;
 use rusd_transport::app::App;
 
-/// Answers the gRPC calls of a port.
+/// Serves the gRPC calls of a port.
 pub trait Calls: Clone + Send + Sync + 'static {
     fn answer(
         &self,

@@ -7,14 +7,13 @@ use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use rusd_pb::wire::PREFIX_BYTES;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-/// Finds where messages begin in a body that arrives in arbitrary pieces.
+/// Finds where messages begin in a body that arrives in arbitrary chunks.
 #[derive(Default)]
 pub struct Framing {
     prefix: [u8; PREFIX_BYTES],
@@ -28,24 +27,24 @@ impl Framing {
         self.filled > 0 || self.left > 0
     }
 
-    /// Takes the next piece and calls `on_message` with the format and length of each message that
+    /// Takes the next chunk and calls `on_message` with the format and length of each message that
     /// begins.
     pub fn feed<E>(
         &mut self,
-        mut piece: &[u8],
+        mut chunk: &[u8],
         mut on_message: impl FnMut(u8, usize) -> Result<(), E>,
     ) -> Result<(), E> {
-        while !piece.is_empty() {
+        while !chunk.is_empty() {
             if self.left > 0 {
-                let taken = self.left.min(piece.len());
+                let taken = self.left.min(chunk.len());
                 self.left -= taken;
-                piece = &piece[taken..];
+                chunk = &chunk[taken..];
                 continue;
             }
-            let taken = (PREFIX_BYTES - self.filled).min(piece.len());
-            self.prefix[self.filled..self.filled + taken].copy_from_slice(&piece[..taken]);
+            let taken = (PREFIX_BYTES - self.filled).min(chunk.len());
+            self.prefix[self.filled..self.filled + taken].copy_from_slice(&chunk[..taken]);
             self.filled += taken;
-            piece = &piece[taken..];
+            chunk = &chunk[taken..];
             if let Some((format, length)) = wire::read_prefix(&self.prefix[..self.filled]) {
                 (self.filled, self.left) = (0, length);
                 on_message(format, length)?;
@@ -113,7 +112,7 @@ where
     }
 }
 
-/// What may end a response before the service does: the status to end it with.
+/// Yields a status that ends a response before its service does.
 pub type Interrupt = Pin<Box<dyn Future<Output = Status> + Send>>;
 
 /// The body a service sends. The call counts as handled when its trailers pass.
@@ -130,8 +129,7 @@ impl ResponseBody {
     /// Wraps `body`; the first of `interrupts` that is ready while the service has nothing to
     /// send, and has sent whole messages, ends it.
     pub fn new(body: Body, call: Arc<Call>, interrupts: Vec<Interrupt>) -> Self {
-        let call = Some(call);
-        Self { body, framing: Framing::default(), call, interrupts, ended: false }
+        Self { call: Some(call), interrupts, ..Self::uncounted(body) }
     }
 
     /// Wraps the body of a call that ended with its headers.
@@ -140,13 +138,19 @@ impl ResponseBody {
         Self { body, framing, call: None, interrupts, ended: false }
     }
 
-    fn poll_interrupts(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
-        for interrupt in &mut self.interrupts {
-            if let Poll::Ready(status) = interrupt.as_mut().poll(cx) {
-                return Poll::Ready(status);
-            }
+    /// Ends the response with the status of the first interrupt that is ready.
+    fn poll_interrupts(&mut self, cx: &mut Context<'_>) -> Poll<Result<Frame<Bytes>, Status>> {
+        let mut polls = self.interrupts.iter_mut().map(|interrupt| interrupt.as_mut().poll(cx));
+        let Some(Poll::Ready(status)) = polls.find(Poll::is_ready) else { return Poll::Pending };
+        (self.ended, self.body) = (true, Body::default());
+        self.interrupts.clear();
+        if let Some(call) = self.call.take() {
+            call.handled(status.code(), || status.clone());
         }
-        Poll::Pending
+        let mut trailers = HeaderMap::new();
+        let added = status.add_header(&mut trailers);
+        wire::end_in(&mut trailers);
+        Poll::Ready(added.map(|()| Frame::trailers(trailers)))
     }
 }
 
@@ -186,24 +190,10 @@ impl HttpBody for ResponseBody {
             Poll::Ready(_) => polled,
             // A message that has begun is sent to its end, as grpc-go's servers do: a client whose
             // time is up resets the stream itself, and takes any other end within a message for a
-            // broken server. What interrupts is looked at behind it. Admission control resets the
-            // stream of a large message at its deadline.
+            // broken server. Interrupts are polled after it. Admission control resets the stream
+            // of a large message at its deadline.
             Poll::Pending if this.framing.is_within() => Poll::Pending,
-            Poll::Pending => match this.poll_interrupts(cx) {
-                Poll::Pending => Poll::Pending,
-                Poll::Ready(status) => {
-                    this.ended = true;
-                    this.body = Body::default();
-                    this.interrupts.clear();
-                    if let Some(call) = this.call.take() {
-                        call.handled(status.code(), || status.clone());
-                    }
-                    let mut trailers = HeaderMap::new();
-                    let added = status.add_header(&mut trailers);
-                    wire::end_in(&mut trailers);
-                    Poll::Ready(Some(added.map(|()| Frame::trailers(trailers))))
-                }
-            },
+            Poll::Pending => this.poll_interrupts(cx).map(Some),
         }
     }
 
@@ -221,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn framing_in_any_pieces() {
+    fn framing_in_any_chunks() {
         let body: Vec<u8> = [&[0, 0, 0, 0, 3, 1, 2, 3][..], &[0, 0, 0, 0, 0], &[1, 0, 0, 1, 0]]
             .concat()
             .into_iter()
@@ -230,14 +220,14 @@ mod tests {
         for step in [1, 2, 3, 5, 7, body.len()] {
             let mut framing = Framing::default();
             let mut lengths = Vec::new();
-            for piece in body.chunks(step) {
-                let fed: Result<(), ()> = framing.feed(piece, |_, length| {
+            for chunk in body.chunks(step) {
+                let fed: Result<(), ()> = framing.feed(chunk, |_, length| {
                     lengths.push(length);
                     Ok(())
                 });
                 assert_eq!(fed, Ok(()));
             }
-            assert_eq!(lengths, [3, 0, 256], "pieces of {step}");
+            assert_eq!(lengths, [3, 0, 256], "chunks of {step}");
             assert_eq!((framing.filled, framing.left), (0, 0));
         }
     }

@@ -1,4 +1,4 @@
-//! Who gets told about calls, and the one call that its two bodies share.
+//! The state of one call, which its two bodies share, and the observer that counts it.
 
 use super::traces::Trace;
 use crate::grpc::activity::{Activity, CallRecord};
@@ -14,11 +14,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tonic::{Code, Status};
 
-/// Gets told about calls, for the `grpc_server_*` and `etcd_server_client_requests_total` counters.
+/// Is notified of calls, for the `grpc_server_*` and `etcd_server_client_requests_total` counters.
 /// Unary calls without a readable message are not counted as started: in etcd the interceptor that
-/// counts is behind their reading.
+/// counts runs after the message is read.
 pub trait Observer: Send + Sync + 'static {
-    /// A client came; `kind` is "unary" or "stream", `version` what it says of itself.
+    /// A call arrived; `kind` is "unary" or "stream", and `version` is the client's API version.
     fn client_request(&self, kind: &'static str, version: &str);
     /// A call begins.
     fn started(&self, method: &'static Method);
@@ -43,13 +43,13 @@ pub trait Observer: Send + Sync + 'static {
     fn took_from(&self, method: &'static Method, took: CallStats, _remote: &str) {
         self.took(method, took);
     }
-    /// A message of so many bytes came in.
+    /// A message was received.
     fn msg_received(&self, method: &'static Method, bytes: usize);
-    /// A message of so many bytes went out.
+    /// A message was sent.
     fn msg_sent(&self, method: &'static Method, bytes: usize);
 }
 
-/// How a call went.
+/// The result, duration and size of a finished call.
 #[derive(Clone, Copy, Debug)]
 pub struct CallStats {
     pub code: Code,
@@ -77,17 +77,9 @@ pub struct Call {
 }
 
 impl Call {
-    /// A stream begins now, a unary call with its message.
-    pub fn start(
-        observer: Arc<dyn Observer>,
-        method: &'static Method,
-        trace: Option<Box<Trace>>,
-    ) -> Arc<Self> {
-        Self::start_from(observer, method, trace, None, None)
-    }
-
-    /// [`Call::start`] for a call from `peer`, which is recorded in `activity`.
-    pub(crate) fn start_from(
+    /// A call from `peer`, which is recorded in `activity`. A stream counts as started now, and a
+    /// unary call with its message.
+    pub(crate) fn new(
         observer: Arc<dyn Observer>,
         method: &'static Method,
         trace: Option<Box<Trace>>,
