@@ -4,7 +4,6 @@
 //! for more, which for a lone client is half of the context switches of a request. A connection is
 //! one task (see `conn_task`), so there is nothing within it to share out.
 
-use super::wake_batcher::Wakes;
 use rusd_base::threads;
 use std::io;
 use std::sync::Arc;
@@ -26,7 +25,6 @@ const LAST_THREAD_LAG: usize = 16;
 
 struct Thread {
     runtime: Handle,
-    wakes: Arc<Wakes>,
     connections: Arc<AtomicUsize>,
     /// Dropped with the pool: the thread ends.
     _stop: oneshot::Sender<()>,
@@ -44,7 +42,6 @@ impl std::fmt::Debug for EdgeThreads {
 /// A connection's place on a thread, counted until it is dropped.
 pub(super) struct ThreadPlace {
     pub(super) runtime: Handle,
-    pub(super) wakes: Arc<Wakes>,
     connections: Arc<AtomicUsize>,
 }
 
@@ -66,12 +63,8 @@ impl EdgeThreads {
         let (_, thread) = (self.0.iter().enumerate())
             .min_by_key(|(number, it)| it.connections.load(Ordering::Relaxed) + lag(*number))?;
         thread.connections.fetch_add(1, Ordering::Relaxed);
-        let Thread { runtime, wakes, connections, .. } = thread;
-        Some(ThreadPlace {
-            runtime: runtime.clone(),
-            wakes: wakes.clone(),
-            connections: connections.clone(),
-        })
+        let Thread { runtime, connections, .. } = thread;
+        Some(ThreadPlace { runtime: runtime.clone(), connections: connections.clone() })
     }
 }
 
@@ -83,22 +76,19 @@ impl Thread {
             .build()?;
         let handle = runtime.handle().clone();
         let (stop, stopped) = oneshot::channel::<()>();
-        let wakes = Arc::new(Wakes::default());
-        let passed_on = wakes.clone();
         std::thread::Builder::new().name(format!("edge-{number}")).spawn(move || {
             runtime.block_on(async {
                 let mut standing = tokio::time::interval(STANDING_TIMER);
                 tokio::select! {
                     // The sender is never used, only dropped.
                     _ = stopped => {}
-                    () = passed_on.pass_on() => {}
                     () = async { loop { standing.tick().await; } } => {}
                 }
             });
             // Reads on blocking threads may outlast the stop; nobody waits for them.
             runtime.shutdown_background();
         })?;
-        Ok(Self { runtime: handle, wakes, connections: Arc::default(), _stop: stop })
+        Ok(Self { runtime: handle, connections: Arc::default(), _stop: stop })
     }
 }
 

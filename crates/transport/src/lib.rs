@@ -20,7 +20,6 @@ pub mod response;
 pub mod tcpproxy;
 pub mod tls;
 mod uri;
-mod wake_batcher;
 pub mod web;
 
 #[cfg(test)]

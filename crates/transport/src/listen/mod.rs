@@ -20,7 +20,6 @@ use crate::conn_task::{ConnTask, StreamExecutor, reset_stream_on};
 use crate::connection_workers::{self, EdgeThreads};
 use crate::http1;
 use crate::tls::{ServerTls, TlsInfo};
-use crate::wake_batcher::gather;
 use axum::http::Request;
 use bytes::BytesMut;
 use chunked_body::{PIECE_BYTES, Pieces};
@@ -164,14 +163,14 @@ pub async fn serve(
                         });
                         continue;
                     };
-                    let (runtime, wakes) = (place.runtime.clone(), place.wakes.clone());
+                    let runtime = place.runtime.clone();
                     let moved = async move {
                         // A socket that the system will not hand over is gone.
                         if let Ok(socket) = socket.detach().and_then(Detached::attach) {
                             connection(&shared, socket, remote, (held, Some(place))).await;
                         }
                     };
-                    tasks.spawn_on(gather(wakes, moved), &runtime);
+                    tasks.spawn_on(moved, &runtime);
                 }
                 Err(error) => {
                     let out_of_files = file_limit::are_out(&error);
