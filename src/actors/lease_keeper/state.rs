@@ -96,9 +96,9 @@ impl LeaseState {
         keeper
     }
 
-    /// Keeps the leases expired that the state before a panic has begun to revoke.
+    /// Takes over what the state before a panic has proposed, since that may still commit.
     pub fn inherit(&mut self, panicked: &LeaseState) {
-        self.schedule.inherit_revokes(&panicked.schedule);
+        self.schedule.inherit_proposals(&panicked.schedule);
     }
 
     /// Reports each lease that this member expires to `listener`.

@@ -40,6 +40,8 @@ struct Entry {
     queued: Option<Instant>,
     /// When its remaining time is to be checkpointed.
     checkpoint: Option<Instant>,
+    /// A checkpoint was proposed since the last removal, and may be in the log.
+    has_proposed_checkpoint: bool,
     /// Since when the removal of its checkpoint is on the way.
     clearing: Option<Instant>,
     /// It was granted before this member's leadership, so an earlier leader may renew it.
@@ -55,6 +57,7 @@ impl Entry {
             phase,
             queued: None,
             checkpoint: None,
+            has_proposed_checkpoint: false,
             clearing: None,
             is_inherited: false,
         }
@@ -139,12 +142,13 @@ impl Schedule {
         self.over = over;
     }
 
-    /// Takes over the revokes that an `earlier` schedule has proposed in the same term. They may
-    /// still commit, so their leases must not be renewed.
-    pub fn inherit_revokes(&mut self, earlier: &Schedule) {
+    /// Takes over the revokes and checkpoints that an `earlier` schedule has proposed in the same
+    /// term. They may still commit, so a renewal must not pass them.
+    pub fn inherit_proposals(&mut self, earlier: &Schedule) {
         for (&id, entry) in self.leases.iter_mut().filter(|_| self.leads == earlier.leads) {
-            let phase = earlier.leases.get(&id).map(|entry| entry.phase);
-            let Some(Phase::Revoking(since, weight)) = phase else { continue };
+            let Some(before) = earlier.leases.get(&id) else { continue };
+            entry.has_proposed_checkpoint = before.has_proposed_checkpoint;
+            let Phase::Revoking(since, weight) = before.phase else { continue };
             if let Some(queued) = entry.queued.take() {
                 self.ends.remove(&(queued, id));
             }
@@ -270,6 +274,7 @@ impl Schedule {
         if entry.clearing.take().is_none() {
             return Checkpointed::Noted;
         }
+        entry.has_proposed_checkpoint = false;
         let ttl = entry.ttl;
         self.start(id, now);
         Checkpointed::Renewed(ttl)
@@ -286,7 +291,7 @@ impl Schedule {
         if matches!(entry.phase, Phase::Revoking(..)) {
             return Renewal::Revoking;
         }
-        if entry.remaining > 0 {
+        if entry.remaining > 0 || entry.has_proposed_checkpoint {
             let ask = entry.clearing.is_none();
             entry.clearing.get_or_insert(now);
             return Renewal::Clearing { ask };
@@ -425,7 +430,9 @@ impl Schedule {
             let left = end.saturating_duration_since(now);
             let seconds = left.as_secs() + u64::from(left.subsec_nanos() > 0);
             let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
-            if seconds > 0 && seconds < entry.ttl {
+            // After a removal it would outlast the renewal that waits for that.
+            if seconds > 0 && seconds < entry.ttl && entry.clearing.is_none() {
+                entry.has_proposed_checkpoint = true;
                 taken.push((id, seconds));
             }
         }

@@ -364,6 +364,21 @@ fn check(model: &ScheduleModel, schedule: &Schedule, start: Instant) {
 }
 
 #[test]
+fn a_renewal_waits_for_the_removal_of_a_checkpoint_that_is_on_its_way() {
+    let start = Instant::now();
+    let at = |seconds| start + Duration::from_secs(seconds);
+    let lease = Granted { id: LeaseId(7), ttl: 1000, remaining: 0 };
+    let mut schedule = Schedule::new([lease], Some(Duration::from_secs(300)), Arc::default());
+    schedule.promote(1, at(0), Duration::ZERO);
+    assert_eq!(schedule.take_checkpoints(at(300), 10), [(LeaseId(7), 700)]);
+    assert_eq!(schedule.renew(LeaseId(7), at(301)), Renewal::Clearing { ask: true });
+    assert_eq!(schedule.take_checkpoints(at(600), 10), [], "none may follow the removal");
+    assert_eq!(schedule.checkpointed(LeaseId(7), 700, at(600)), Checkpointed::Noted);
+    assert_eq!(schedule.checkpointed(LeaseId(7), 0, at(600)), Checkpointed::Renewed(1000));
+    assert_eq!(schedule.renew(LeaseId(7), at(601)), Renewal::Renewed(1000));
+}
+
+#[test]
 fn a_checkpoint_that_a_renewal_overtook_is_removed() {
     let start = Instant::now();
     let at = |seconds| start + Duration::from_secs(seconds);
@@ -371,7 +386,6 @@ fn a_checkpoint_that_a_renewal_overtook_is_removed() {
     let mut schedule = Schedule::new([lease], Some(Duration::from_secs(300)), Arc::default());
     schedule.promote(1, at(0), Duration::ZERO);
     assert!(schedule.take_checkpoints(at(299), 10).is_empty());
-    assert_eq!(schedule.take_checkpoints(at(300), 10), [(LeaseId(7), 700)]);
     assert_eq!(schedule.renew(LeaseId(7), at(301)), Renewal::Renewed(1000));
     assert_eq!(schedule.checkpointed(LeaseId(7), 700, at(301)), Checkpointed::Outdated);
     assert_eq!(schedule.checkpointed(LeaseId(7), 0, at(302)), Checkpointed::Renewed(1000));
