@@ -120,3 +120,15 @@ impl Process {
         self.install(machine, engine, news)
     }
 }
+
+/// A restart would otherwise decide the change anew, by its own `--max-learners`.
+#[test]
+fn a_membership_change_that_a_new_store_catches_up_with_outlasts_a_crash() {
+    let (disk, engine) = (crate::disk::Disk::default(), Arc::default());
+    super::found(&disk, 1);
+    CatchUp::feed(&mut open(&engine).unwrap(), &disk.read().tail[0]).unwrap();
+    for seed in 1..10 {
+        let left = Arc::new(engine.after_crash(&mut rusd_testkit::TestRng::new(seed)));
+        assert_eq!(open(&left).unwrap().position().0, 1);
+    }
+}

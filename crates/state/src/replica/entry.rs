@@ -140,14 +140,6 @@ impl Agreed {
         (id, Changed { change, outcome, conf_state }, result)
     }
 
-    /// Waits until the outcomes of the applied membership changes are on disk. A restart takes them
-    /// from there, whatever its flags are.
-    pub(super) fn persist_membership(&mut self) {
-        if let Err(error) = self.machine.persist() {
-            tracing::warn!(%error, "the outcome of a membership change is not on disk yet");
-        }
-    }
-
     /// The rows that the newest entry has left in the engine on behalf of membership.
     pub fn rows_of_members(&self, asked: &EntryContent) -> Vec<Op> {
         let members = self.cluster.members();
@@ -166,4 +158,12 @@ impl Agreed {
 /// Whether it is what a member says about itself, in which the machine has no part.
 pub(super) fn is_attributes(request: &rpc::InternalRaftRequest) -> bool {
     request.cluster_member_attr_set.is_some()
+}
+
+/// Waits until the outcomes of the applied membership changes are on disk. A restart takes them
+/// from there, whatever its flags are.
+pub(super) fn persist_membership(machine: &mut Machine) {
+    if let Err(error) = machine.persist() {
+        tracing::warn!(%error, "the outcome of a membership change is not on disk yet");
+    }
 }

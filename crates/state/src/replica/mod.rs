@@ -228,7 +228,7 @@ impl<W> Replica<W> {
             deeds.push(Deed::Answers(answers));
         }
         if !changes.is_empty() {
-            self.state.persist_membership();
+            entry::persist_membership(&mut self.state.machine);
             let own = Ok(PeerChange::Remove(self.own));
             let is_removed = changes.iter().any(|change| change.changed.outcome == own);
             deeds.extend(is_removed.then_some(Deed::Removed));

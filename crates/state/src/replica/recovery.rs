@@ -143,7 +143,7 @@ impl Recovery {
         let left = state.machine.mend(std::mem::take(&mut self.rows))?;
         let mended = left + state.machine.mend_members(state.cluster.members())?;
         if std::mem::take(&mut self.has_new_change) {
-            state.persist_membership();
+            super::entry::persist_membership(&mut state.machine);
         }
         Ok(mended)
     }

@@ -38,9 +38,10 @@ impl CatchUp {
     /// damage.
     pub fn feed(machine: &mut Machine, entry: &Entry) -> Result<(), String> {
         let (index, term) = (entry.index, entry.term);
-        let asked = match Change::of(entry) {
-            Some(_) => Payload::Empty,
-            None => payload(entry).map_err(|error| format!("entry {index}: {error}"))?,
+        let is_change = Change::of(entry).is_some();
+        let asked = match is_change {
+            true => Payload::Empty,
+            false => payload(entry).map_err(|error| format!("entry {index}: {error}"))?,
         };
         match asked {
             Payload::V3(request) if !is_attributes(&request) => {
@@ -48,6 +49,9 @@ impl CatchUp {
             }
             // `begin` has written the rows of members and versions.
             Payload::V3(_) | Payload::V2(_) | Payload::Empty => machine.skip(index, term),
+        }
+        if is_change {
+            super::entry::persist_membership(machine);
         }
         machine.damage().map_or(Ok(()), |damage| Err(damage.to_string()))
     }
