@@ -148,7 +148,7 @@ fn finds_twice(bug: Bug, first: [u64; 2], kinds: &[&str]) {
 fn a_vote_that_is_not_saved_is_found() {
     finds_twice(
         Bug::VoteNotSaved,
-        [47, 51],
+        [5, 34],
         &["election safety", "log matching", "leader completeness", "members"],
     );
 }
@@ -170,12 +170,12 @@ fn a_save_that_is_not_awaited_is_found() {
 
 #[test]
 fn a_read_context_that_is_used_again_is_found() {
-    finds_twice(Bug::ReadContextReused, [1_003, 13_210], &["stale read", "members"]);
+    finds_twice(Bug::ReadContextReused, [207, 150], &["stale read", "members"]);
 }
 
 #[test]
 fn a_deposed_leaders_revoke_is_found() {
-    finds_twice(Bug::RevokesByAnyone, [309, 9_853], &["before its time"]);
+    finds_twice(Bug::RevokesByAnyone, [4, 2_069], &["before its time"]);
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn an_entry_applied_twice_is_found() {
     finds_twice(
         Bug::AppliedTwice,
         [1, 1],
-        &["machine", "order", "leases", "watcher", "wrong read"],
+        &["machine", "order", "leases", "watcher", "wrong read", "the log ends at"],
     );
 }
 
@@ -199,7 +199,7 @@ fn a_snapshot_that_forgets_leases_is_found() {
 
 #[test]
 fn entries_that_overtake_a_snapshot_are_found() {
-    finds_twice(Bug::EntriesNotHeld, [4, 61], &["order"]);
+    finds_twice(Bug::EntriesNotHeld, [1, 1], &["order"]);
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn members_that_begin_where_the_store_does_are_found() {
 
 #[test]
 fn members_that_the_transport_does_not_hear_of_are_found() {
-    finds(Bug::PeersForgotten, 3_778, |plan| plan.churn && plan.snapshots, &["liveness"]);
+    finds(Bug::PeersForgotten, 960, |plan| plan.churn && plan.snapshots, &["liveness"]);
 }
 
 #[test]
@@ -220,17 +220,17 @@ fn skipped_history_is_found() {
 #[test]
 fn members_that_are_not_written_down_are_found() {
     let kinds = ["members", "leader completeness", "log matching", "election safety"];
-    finds(Bug::MembersNotSecured, 647, |plan| plan.churn, &kinds);
+    finds(Bug::MembersNotSecured, 1_673, |plan| plan.churn, &kinds);
 }
 
 #[test]
 fn an_old_permission_is_found() {
-    finds(Bug::PermissionsKept, 883, |plan| plan.users, &["permission"]);
+    finds(Bug::PermissionsKept, 316, |plan| plan.users, &["permission"]);
 }
 
 #[test]
 fn a_commit_before_its_entries_is_found() {
-    finds(Bug::CommitBeforeEntries, 183, |plan| plan.gathers, &["the log ends at"]);
+    finds(Bug::CommitBeforeEntries, 1, |_| true, &["the log ends at"]);
 }
 
 #[test]
@@ -265,7 +265,7 @@ fn lifecycles_keep_the_invariants_with_full_disks_and_rolled_back_logs() {
 fn a_forgotten_loss_of_entries_is_found() {
     let kinds = ["leader completeness", "log matching", "lost write", "another history"];
     let rolls_back = |plan: Plan| plan.founders == 3 && !plan.snapshots && !plan.churn;
-    finds(Bug::LostEntryForgotten, LIFECYCLE_FROM + 29, rolls_back, &kinds);
+    finds(Bug::LostEntryForgotten, LIFECYCLE_FROM + 219, rolls_back, &kinds);
 }
 
 #[test]
@@ -275,7 +275,7 @@ fn events_that_are_dropped_without_a_report_are_found() {
 
 #[test]
 fn leases_that_lease_keeper_does_not_learn_of_are_found() {
-    finds(Bug::LeasesNotRestored, 1, |plan| plan.snapshots, &["never expires"]);
+    finds(Bug::LeasesNotRestored, 89, |plan| plan.snapshots, &["never expires"]);
 }
 
 #[test]
@@ -285,5 +285,5 @@ fn a_notice_of_a_full_disk_that_is_not_repeated_is_found() {
 
 #[test]
 fn revokes_that_a_restarted_lease_keeper_forgets_are_found() {
-    finds(Bug::RevokesForgotten, 133, |_| true, &["before its time"]);
+    finds(Bug::RevokesForgotten, 341, |_| true, &["before its time"]);
 }

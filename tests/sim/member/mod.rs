@@ -67,6 +67,7 @@ pub struct Process {
     lifecycle: server::Publisher<server::PublishedLifecycle>,
     facts: Facts,
     ticks: u64,
+    restarts: u64,
     /// The index of the newest snapshot.
     snapped: u64,
     /// Another member's store, until this one's log is as far.
@@ -120,7 +121,8 @@ impl Process {
             Task::Compact => self.scan_for_compaction(),
             Task::CompactionScanned(scan) => self.compact(scan)?,
             Task::Leases(message) => self.leases.receive(message),
-            Task::LeaseTimer => self.on_lease_timer(),
+            Task::LeaseTimer(restarts) if restarts == self.restarts => self.on_lease_timer(),
+            Task::LeaseTimer(_) => {}
             Task::Watch(request) => self.watches.request(request),
             Task::Feed(fed) => self.watches.feed(fed),
             Task::HistoryScanned(outcome) => self.watches.finish_scan(Some(outcome)),
@@ -166,7 +168,8 @@ impl Process {
     }
 
     fn on_lease_timer(&mut self) {
-        self.runtime.post_after(self.leases.on_timer().as_micros() as u64 + 1, Task::LeaseTimer);
+        let delay = self.leases.on_timer().as_micros() as u64 + 1;
+        self.runtime.post_after(delay, Task::LeaseTimer(self.restarts));
         while let Some(request) = self.lease_requests.take() {
             // By the time that these are proposed another member may lead, and takes them.
             let RaftRequest::ProposeAsLeader { payloads, .. } = request else { continue };
@@ -196,6 +199,8 @@ impl Process {
         if self.facts.bug != Some(Bug::RevokesForgotten) {
             self.leases.inherit(&panicked);
         }
+        self.restarts += 1;
+        self.runtime.post(Task::LeaseTimer(self.restarts));
         self.watches.recover();
         self.follow_up_watches();
         Ok(())

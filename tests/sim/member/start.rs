@@ -68,14 +68,7 @@ impl Process {
         if facts.damaged {
             engine = Arc::default();
             machine = open(&engine)?;
-            let state = disk.read().hard_state;
-            machine.skip(
-                state.commit.max(snapshot.as_ref().map_or(0, |state| state.index)),
-                state.term,
-            );
-        } else if let Some(state) =
-            snapshot.as_ref().filter(|state| state.index > machine.position().0)
-        {
+        } else if let Some(state) = snapshot.as_ref().filter(|it| it.index > machine.position().0) {
             engine = Arc::new(state.engine.copy(None));
             machine = open(&engine)?;
         }
@@ -89,6 +82,11 @@ impl Process {
         let of_member = |gap| format!("member {id}: {gap}");
         let mut recovery = Recovery::new(log, at).map_err(of_member)?;
         recovery.reach(machine.position().0.max(at.0)).map_err(of_member)?;
+        let commit = recovery.hard_state().commit;
+        let term = recovery.term_at(commit);
+        if facts.damaged {
+            machine.skip(commit, term);
+        }
         let cluster = snapshot.map_or_else(Cluster::default, |state| state.cluster);
         let mut state = Agreed { machine, cluster };
         let ahead = recovery.ahead();
@@ -118,7 +116,6 @@ impl Process {
             return Err(format!("other flags: {id} restarts with {other:?}, and not {members:?}"));
         }
         recovery.mend(&mut state).map_err(|error| error.to_string())?;
-        let commit = recovery.hard_state().commit;
         let start = recovery.finish(&state, CATCHUP_ENTRIES);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let (member, election_ticks) = (MemberId(id), ELECTION_TICKS);
@@ -130,7 +127,7 @@ impl Process {
             driver.ack_commits();
         }
         let publishers = server::Publishers::new(member, ClusterId(1));
-        publishers.store.publish_recovered(&state, commit, state.machine.position().1);
+        publishers.store.publish_recovered(&state, commit, term);
         publishers.store.publish_outdated(at.0);
         let mut process = Process::connect(driver, state, publishers, (disk, engine), facts, now);
         (process.snapped, process.ports.remotes) = (at.0, remotes);
@@ -209,6 +206,7 @@ impl Process {
             handle: raft,
             connected: Default::default(),
             ticks: 0,
+            restarts: 0,
             snapped: 0,
             fetched: None,
             planted: None,
@@ -226,7 +224,7 @@ impl Process {
         if self.facts.damaged {
             self.give_up()?;
         }
-        for task in [Task::Compact, Task::RaftTimer, Task::LeaseTimer] {
+        for task in [Task::Compact, Task::RaftTimer, Task::LeaseTimer(0)] {
             self.runtime.post(task);
         }
         self.raft.start(&mut self.ports)

@@ -26,7 +26,8 @@ pub enum Task {
     Compact,
     CompactionScanned(Looked),
     Leases(ToLeaseKeeper),
-    LeaseTimer,
+    /// It counts only if LeaseKeeper has had no more restarts than these.
+    LeaseTimer(u64),
     Watch(WatchRequest),
     Feed(Fed),
     HistoryScanned(Outcome),
@@ -58,7 +59,7 @@ impl Task {
             Raft(_) | Synced(_) | RaftTimer => Thread::Raft,
             Store(_) | SnapshotOpened(_) | StoreOpened(..) => Thread::Store,
             Compact | CompactionScanned(_) => Thread::Store,
-            Leases(_) | LeaseTimer => Thread::LeaseKeeper,
+            Leases(_) | LeaseTimer(_) => Thread::LeaseKeeper,
             Watch(_) | Feed(_) | HistoryScanned(_) => Thread::WatchHub,
             DiskNotice(..) => Thread::DiskKeeper,
             Send(_) | SendSnapshot(..) | Exit => return None,
