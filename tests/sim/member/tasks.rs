@@ -13,7 +13,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 /// One step of an actor, or something that leaves the member.
-#[expect(clippy::large_enum_variant, reason = "a task is moved only a few times")]
 pub enum Task {
     Raft(ToRaft),
     Synced(WalSynced),
