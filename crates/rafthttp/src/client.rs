@@ -49,7 +49,7 @@ pub(super) fn request(
     Ok(request)
 }
 
-/// Connects within `wait`.
+/// Looks up the name, and then connects within `wait`.
 pub(super) async fn dial<B>(
     connector: &Connector,
     url: &Url,
@@ -58,8 +58,7 @@ pub(super) async fn dial<B>(
 where
     B: Body<Data: Send, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + Send + 'static,
 {
-    let io = timeout(wait, connector.connect(url)).await.map_err(|_| timed_out("dial"))??;
-    Client::over(io).await
+    Client::over(connector.connect_within(url, wait).await?).await
 }
 
 /// Connects within `wait` and sends `request`; the answer's head must come within `answer`. Its

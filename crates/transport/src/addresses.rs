@@ -22,7 +22,15 @@ const HEAD_START: Duration = Duration::from_millis(300);
 /// if one is given.
 pub async fn connect(url: &Url, from: Option<IpAddr>) -> io::Result<TcpStream> {
     let (host, port) = url.dialled();
-    first(find(&host, port).await?, |to| connect_from(to, from)).await
+    connect_any(find(&host, port).await?, from).await
+}
+
+/// The same for addresses that were looked up.
+pub(crate) async fn connect_any(
+    to: Vec<SocketAddr>,
+    from: Option<IpAddr>,
+) -> io::Result<TcpStream> {
+    first(to, |to| connect_from(to, from)).await
 }
 
 async fn connect_from(to: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStream> {
@@ -90,7 +98,7 @@ pub fn find_blocking(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// An address as it stands, with the zone of a link-local one by name or number.
-fn literal(host: &str, port: u16) -> Option<SocketAddr> {
+pub(crate) fn literal(host: &str, port: u16) -> Option<SocketAddr> {
     let Some((address, zone)) = host.split_once('%') else {
         let address = host.parse::<IpAddr>().ok()?;
         // An IPv4 address may be written as IPv6.

@@ -2,13 +2,14 @@
 //! certificates with wildcards. The servers are those of `/etc/resolv.conf`; for the last two
 //! `RUSD_DNS_SERVER` can name one as `ADDRESS:PORT`: a Consul beside this member, or a test's.
 
+use super::dns_query;
 use super::resolv_conf::ResolvConf;
-use hickory_resolver::config::{NameServerConfig, ResolveHosts, ResolverConfig};
-use hickory_resolver::net::runtime::TokioRuntimeProvider;
-use hickory_resolver::net::{DnsError, NetError};
-use hickory_resolver::proto::rr::{Name, RData};
-use hickory_resolver::{Resolver, TokioResolver};
-use std::net::{IpAddr, SocketAddr};
+use hickory_resolver::proto::op::Query;
+use hickory_resolver::proto::rr::{Name, RData, RecordType};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::pin::pin;
+use std::time::Duration;
+use tokio::time::timeout;
 
 const SERVER: &str = "RUSD_DNS_SERVER";
 const RESOLV_CONF: &str = "/etc/resolv.conf";
@@ -17,6 +18,9 @@ const HOST_NAME: &str = "/proc/sys/kernel/hostname";
 
 /// Go's word for a name that nobody knows.
 const NO_SUCH_HOST: &str = "no such host";
+
+/// How long the AAAA records are awaited once the A records are there. Some firewalls drop them.
+const AAAA_WAIT_MAX: Duration = Duration::from_millis(300);
 
 /// Where an SRV record leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,19 +47,7 @@ impl Target {
 
 /// Servers to ask. Made for each question: there are few, and the configuration may have changed.
 pub struct Dns {
-    /// One for each server, since a resolver has a single deadline for all of its servers.
-    resolvers: Vec<TokioResolver>,
     conf: ResolvConf,
-}
-
-/// Go's words, where it has any.
-fn words(error: &NetError) -> String {
-    match error {
-        NetError::Dns(DnsError::NoRecordsFound(_)) => NO_SUCH_HOST.to_owned(),
-        NetError::Dns(DnsError::ResponseCode(_)) => "server misbehaving".to_owned(),
-        NetError::Timeout => "i/o timeout".to_owned(),
-        other => other.to_string(),
-    }
 }
 
 /// Whether it can be asked for: letters, digits, `_` and `-` between dots, and not only numbers
@@ -92,69 +84,65 @@ impl Dns {
             |path| std::fs::read(path).map(|text| String::from_utf8_lossy(&text).into_owned());
         let host = text(HOST_NAME).unwrap_or_default();
         let conf = ResolvConf::parse(&text(RESOLV_CONF).unwrap_or_default(), host.trim_end());
-        Dns::with(conf, None)
+        Ok(Dns { conf })
     }
 
     pub fn at(address: SocketAddr) -> Result<Dns, String> {
-        let servers = vec![address.ip()];
-        Dns::with(ResolvConf { servers, ..ResolvConf::default() }, Some(address.port()))
-    }
-
-    fn with(conf: ResolvConf, port: Option<u16>) -> Result<Dns, String> {
-        let resolver = |ip: &IpAddr| {
-            let mut server = match conf.tcp {
-                true => NameServerConfig::tcp(*ip),
-                false => NameServerConfig::udp_and_tcp(*ip),
-            };
-            for way in &mut server.connections {
-                way.port = port.unwrap_or(way.port);
-            }
-            let config = ResolverConfig::from_parts(None, vec![], vec![server]);
-            let mut builder =
-                Resolver::builder_with_config(config, TokioRuntimeProvider::default());
-            let options = builder.options_mut();
-            // `in_turn` repeats the questions.
-            (options.timeout, options.attempts) = (conf.timeout, 0);
-            options.use_hosts_file = ResolveHosts::Never;
-            builder.build().map_err(|error| words(&error))
-        };
-        let resolvers = conf.servers.iter().map(resolver).collect::<Result<_, _>>()?;
-        Ok(Dns { resolvers, conf })
+        Ok(Dns { conf: ResolvConf { servers: vec![address], ..ResolvConf::default() } })
     }
 
     /// Asks one server after the other, until one has the records or says that there are none
     /// (Go `net/dnsclient_unix.go` tryOneName). Each gets the configured timeout.
-    async fn in_turn<'a, T, F: Future<Output = Result<T, NetError>>>(
-        &'a self,
-        ask: impl Fn(&'a TokioResolver) -> F,
-    ) -> Result<T, NetError> {
-        let mut last = Err(NetError::Timeout);
+    async fn in_turn(&self, name: Name, kind: RecordType) -> Result<Vec<RData>, String> {
+        let (query, mut error) = (Query::query(name, kind), String::new());
         for _ in 0..self.conf.attempts {
-            for resolver in &self.resolvers {
-                last = ask(resolver).await;
-                if matches!(last, Ok(_) | Err(NetError::Dns(DnsError::NoRecordsFound(_)))) {
-                    return last;
-                }
+            for server in &self.conf.servers {
+                let response = dns_query::query(*server, &query, self.conf.tcp);
+                error = match timeout(self.conf.timeout, response).await {
+                    Ok(Ok(records)) if records.is_empty() => return Err(NO_SUCH_HOST.to_owned()),
+                    Ok(Ok(records)) => return Ok(records),
+                    Ok(Err(error)) => error.to_string(),
+                    Err(_) => "i/o timeout".to_owned(),
+                };
             }
         }
-        last
+        Err(error)
+    }
+
+    /// The A and AAAA records of a name, which are asked for at the same time.
+    async fn both_families(&self, name: Name) -> Result<Vec<RData>, String> {
+        if name.is_localhost() {
+            // RFC 6761. A container may have no hosts file.
+            let (v4, v6) = (Ipv4Addr::LOCALHOST, Ipv6Addr::LOCALHOST);
+            return Ok(vec![RData::A(v4.into()), RData::AAAA(v6.into())]);
+        }
+        let mut v4 = pin!(self.in_turn(name.clone(), RecordType::A));
+        let mut v6 = pin!(self.in_turn(name, RecordType::AAAA));
+        let (v4, v6) = tokio::select! {
+            v6 = &mut v6 => (v4.await, v6.ok()),
+            v4 = &mut v4 => match v4 {
+                Ok(_) => (v4, timeout(AAAA_WAIT_MAX, v6).await.ok().and_then(Result::ok)),
+                Err(_) => (v4, v6.await.ok()),
+            },
+        };
+        match v6 {
+            Some(v6) => Ok([v4.unwrap_or_default(), v6].concat()),
+            None => v4,
+        }
     }
 
     /// Asks for a name, and behind it for those that the configuration makes of it. The error is
     /// that of the name as it was given.
-    async fn search<'a, T, F: Future<Output = Result<T, NetError>>>(
-        &'a self,
+    async fn search<F: Future<Output = Result<Vec<RData>, String>>>(
+        &self,
         name: &str,
-        ask: impl Fn(&'a TokioResolver, Name) -> F,
-    ) -> Result<T, String> {
+        ask: impl Fn(Name) -> F,
+    ) -> Result<Vec<RData>, String> {
         let mut told = None;
         for whole in if is_domain_name(name) { self.conf.names(name) } else { Vec::new() } {
             let labels = whole.split_terminator('.').map(str::as_bytes);
             let found = match Name::from_labels(labels) {
-                Ok(name) => {
-                    let found = self.in_turn(|resolver| ask(resolver, name.clone())).await;
-                    found.map_err(|error| words(&error))
-                }
+                Ok(name) => ask(name).await,
                 Err(error) => Err(error.to_string()),
             };
             match found {
@@ -170,10 +158,10 @@ impl Dns {
 
     /// The SRV records of a name, at least one, those to be preferred first.
     pub async fn targets(&self, name: &str) -> Result<Vec<Target>, String> {
-        let found = self.search(name, |resolver, name| resolver.srv_lookup(name)).await?;
+        let found = self.search(name, |name| self.in_turn(name, RecordType::SRV)).await?;
         let mut records = Vec::new();
-        for record in found.answers() {
-            if let RData::SRV(srv) = &record.data {
+        for record in found {
+            if let RData::SRV(srv) = record {
                 records.push(Target {
                     host: text(&srv.target),
                     port: srv.port,
@@ -188,51 +176,99 @@ impl Dns {
 
     /// The addresses of a name, in no order.
     pub async fn addresses_of(&self, name: &str) -> Result<Vec<IpAddr>, String> {
-        let found = self.search(name, |resolver, name| resolver.lookup_ip(name)).await?;
-        Ok(found.iter().collect())
+        let found = self.search(name, |name| self.both_families(name)).await?;
+        Ok(found.iter().filter_map(RData::ip_addr).collect())
     }
 
     /// The names of an address. Those of loopback are not asked for.
     pub async fn names_of(&self, address: IpAddr) -> Result<Vec<String>, String> {
-        let found = self.in_turn(|resolver| resolver.reverse_lookup(address)).await;
-        let found = found.map_err(|error| format!("lookup {address}: {}", words(&error)))?;
+        if address.is_loopback() {
+            return Ok(vec!["localhost".to_owned()]);
+        }
+        let found = self.in_turn(address.into(), RecordType::PTR).await;
+        let found = found.map_err(|error| format!("lookup {address}: {error}"))?;
         let name = |data: &RData| if let RData::PTR(name) = data { Some(text(name)) } else { None };
-        Ok(found.answers().iter().filter_map(|record| name(&record.data)).collect())
+        Ok(found.iter().filter_map(name).collect())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hickory_resolver::proto::op::{Message, MessageType};
-    use hickory_resolver::proto::rr::{Record, RecordType};
-    use std::time::Duration;
+    use hickory_resolver::proto::op::{Message, MessageType, ResponseCode};
+    use hickory_resolver::proto::rr::Record;
     use tokio::net::UdpSocket;
 
-    #[tokio::test]
-    async fn the_second_server_is_asked_when_the_first_is_silent() {
-        let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let port = silent.local_addr().unwrap().port();
-        let second = UdpSocket::bind(("127.0.0.2", port)).await.unwrap();
-        let address = std::net::Ipv4Addr::new(10, 0, 0, 7);
+    const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 7);
+
+    /// Changes a right response. Returns whether it is sent.
+    type Fault = fn(&mut Message) -> bool;
+
+    /// Starts a name server that knows every name as [`ADDRESS`].
+    async fn server(fault: Fault) -> SocketAddr {
+        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let address = socket.local_addr().unwrap();
         tokio::spawn(async move {
             let mut buffer = [0; 512];
-            while let Ok((length, from)) = second.recv_from(&mut buffer).await {
+            while let Ok((length, from)) = socket.recv_from(&mut buffer).await {
                 let mut message = Message::from_vec(&buffer[..length]).unwrap();
                 let query = message.queries[0].clone();
                 message.metadata.message_type = MessageType::Response;
+                message.metadata.recursion_available = true;
                 if query.query_type() == RecordType::A {
-                    let data = RData::A(address.into());
+                    let data = RData::A(ADDRESS.into());
                     message.answers.push(Record::from_rdata(query.name().clone(), 60, data));
                 }
-                second.send_to(&message.to_vec().unwrap(), from).await.unwrap();
+                if fault(&mut message) {
+                    socket.send_to(&message.to_vec().unwrap(), from).await.unwrap();
+                }
             }
         });
-        let servers = vec![[127, 0, 0, 1].into(), [127, 0, 0, 2].into()];
-        let timeout = Duration::from_secs(1);
+        address
+    }
+
+    async fn lookup(servers: Vec<SocketAddr>, seconds: u64) -> Result<Vec<IpAddr>, String> {
+        let timeout = Duration::from_secs(seconds);
         let conf = ResolvConf { servers, timeout, attempts: 1, ..ResolvConf::default() };
-        let found = Dns::with(conf, Some(port)).unwrap().addresses_of("m1.cluster.test").await;
-        assert_eq!(found, Ok(vec![address.into()]));
+        Dns { conf }.addresses_of("m1.cluster.test").await
+    }
+
+    fn fail(message: &mut Message, code: ResponseCode) -> bool {
+        (message.metadata.response_code, message.metadata.recursion_available) = (code, false);
+        message.answers.clear();
+        true
+    }
+
+    #[tokio::test]
+    async fn the_second_server_is_asked_after_any_useless_response() {
+        let faults: [(Fault, &str); 5] = [
+            (|_| false, "i/o timeout"),
+            (|it| fail(it, ResponseCode::ServFail), "server misbehaving"),
+            (|it| fail(it, ResponseCode::Refused), "server misbehaving"),
+            (|it| fail(it, ResponseCode::NoError), "lame referral"),
+            (|it| it.queries.pop().is_some(), "i/o timeout"),
+        ];
+        let cases = faults.map(async |(fault, error)| {
+            let (first, second) = (server(fault).await, server(|_| true).await);
+            assert_eq!(lookup(vec![first, second], 1).await, Ok(vec![ADDRESS.into()]), "{error}");
+            let alone = lookup(vec![first], 1).await;
+            assert_eq!(alone, Err(format!("lookup m1.cluster.test: {error}")));
+        });
+        futures_util::future::join_all(cases).await;
+    }
+
+    #[tokio::test]
+    async fn no_such_host_is_final() {
+        let first = server(|it| fail(it, ResponseCode::NXDomain)).await;
+        let found = lookup(vec![first, server(|_| true).await], 1).await;
+        assert_eq!(found, Err("lookup m1.cluster.test: no such host".to_owned()));
+    }
+
+    #[tokio::test]
+    async fn a_lost_aaaa_response_is_not_awaited() {
+        let server = server(|it| it.queries[0].query_type() == RecordType::A).await;
+        let found = timeout(Duration::from_secs(10), lookup(vec![server], 60)).await;
+        assert_eq!(found, Ok(Ok(vec![ADDRESS.into()])));
     }
 
     #[test]

@@ -9,6 +9,7 @@ pub mod client;
 mod conn_task;
 pub mod connection_workers;
 pub mod dns;
+mod dns_query;
 pub mod http1;
 pub mod listen;
 mod other_runtime;

@@ -1,10 +1,12 @@
 //! The resolver's settings. The `resolv-conf` crate parses `/etc/resolv.conf`; the limits and
 //! defaults are Go's (Go `net/dnsconfig_unix.go`).
 
-use resolv_conf::{Config, ScopedIp};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use crate::addresses::literal;
+use resolv_conf::Config;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+const PORT: u16 = 53;
 /// Further name servers are ignored.
 const SERVERS_MAX: usize = 3;
 const NDOTS_MAX: u32 = 15;
@@ -15,7 +17,7 @@ const NAME_BYTES_MAX: usize = 254;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResolvConf {
     /// At least one.
-    pub servers: Vec<IpAddr>,
+    pub servers: Vec<SocketAddr>,
     /// The search domains, each with a final dot.
     pub search: Vec<String>,
     /// A name with at least this many dots is tried as it is before the search domains.
@@ -44,11 +46,10 @@ impl ResolvConf {
     /// that of the host name `host` is used.
     pub fn parse(text: &str, host: &str) -> ResolvConf {
         let (file, _ignored) = Config::parse_with_errors(text.as_bytes());
-        // The resolver library cannot dial an address with a zone, such as `fe80::1%eth0`.
-        let usable = file.nameservers.iter().filter(|ip| !matches!(ip, ScopedIp::V6(_, Some(_))));
-        let mut servers: Vec<IpAddr> = usable.take(SERVERS_MAX).map(IpAddr::from).collect();
+        let servers = file.nameservers.iter().filter_map(|ip| literal(&ip.to_string(), PORT));
+        let mut servers: Vec<SocketAddr> = servers.take(SERVERS_MAX).collect();
         if servers.is_empty() {
-            servers = vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
+            servers = vec![(Ipv4Addr::LOCALHOST, PORT).into(), (Ipv6Addr::LOCALHOST, PORT).into()];
         }
         let domains = file.get_last_search_or_domain().filter(|domain| *domain != ".");
         let mut search: Vec<String> = domains.map(|domain| rooted(domain)).collect();
@@ -90,10 +91,10 @@ mod tests {
     fn a_line_that_makes_no_sense_leaves_the_others() {
         let text = "# written by hand\nnameserver 10.0.0.2 # the first\nnameserver dns.example\n\
                     nameserver\noptions unknown ndots:x timeout:0 rotate\nnamesever 10.0.0.9\n\
-                    nameserver fd00::2\nnameserver 10.0.0.4\nnameserver 10.0.0.5\n";
+                    nameserver fe80::2%lo\nnameserver 10.0.0.4\nnameserver 10.0.0.5\n";
         let conf = ResolvConf::parse(text, "m1");
         let servers: Vec<String> = conf.servers.iter().map(ToString::to_string).collect();
-        assert_eq!(servers, ["10.0.0.2", "fd00::2", "10.0.0.4"]);
+        assert_eq!(servers, ["10.0.0.2:53", "[fe80::2%1]:53", "10.0.0.4:53"]);
         assert_eq!((conf.ndots, conf.timeout), (1, Duration::from_secs(1)));
         assert_eq!(ResolvConf::parse("nameserver x", "m1"), ResolvConf::default());
     }

@@ -14,7 +14,7 @@ use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use std::future::Future;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +28,9 @@ use tokio_rustls::client::TlsStream;
 const PEER_CA_INTERVAL: Duration = LOOK_INTERVAL.checked_div(4).unwrap();
 /// Pause before the peers are queried again about a CA file that covered no quorum.
 const PEER_CA_RETRY: Duration = LOOK_INTERVAL.saturating_mul(2);
+
+/// How long the lookup of a name may take at most: three name servers, asked twice for 5 s.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A connection of any kind.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -44,6 +47,17 @@ pub struct Connector {
     alpn: Arc<Vec<Vec<u8>>>,
     from: Option<IpAddr>,
     dial_runtime: Option<Handle>,
+}
+
+/// Runs `work` on `runtime`, or here.
+async fn run_on<T: Send + 'static>(
+    runtime: Option<&Handle>,
+    work: impl Future<Output = io::Result<T>> + Send + 'static,
+) -> io::Result<T> {
+    match runtime {
+        Some(runtime) => other_runtime::run(runtime, work).await?,
+        None => work.await,
+    }
 }
 
 impl Connector {
@@ -82,24 +96,37 @@ impl Connector {
 
     /// Connects, and does the handshake for `https` and `unixs`, within [`CONNECT_TIMEOUT`].
     pub fn connect(&self, url: &Url) -> Connecting {
-        let (this, url) = (self.clone(), url.clone());
+        self.connect_within(url, CONNECT_TIMEOUT)
+    }
+
+    /// The same within `wait`, if that is less. The lookup of the name does not count, or a slow
+    /// name server would fail every dial.
+    pub fn connect_within(&self, url: &Url, wait: Duration) -> Connecting {
+        let (this, url, wait) = (self.clone(), url.clone(), wait.min(CONNECT_TIMEOUT));
         Box::pin(async move {
-            let dialing = async {
-                let Some(runtime) = this.dial_runtime.clone() else {
-                    return this.dial(&url, None).await;
-                };
-                let (url, owner) = (url.clone(), Handle::current());
-                let dialing = async move { this.dial(&url, Some(owner)).await };
-                other_runtime::run(&runtime, dialing).await?
-            };
-            tokio::time::timeout(CONNECT_TIMEOUT, dialing).await.unwrap_or_else(|_| {
-                Err(io::Error::new(io::ErrorKind::TimedOut, format!("dial {url}: i/o timeout")))
-            })
+            let timed_out =
+                |_| io::Error::new(io::ErrorKind::TimedOut, format!("dial {url}: i/o timeout"));
+            let mut to = Vec::new();
+            if !url.is_unix() {
+                let (host, port) = url.dialled();
+                let (host, runtime) = (host.to_string(), this.dial_runtime.as_ref());
+                let lookup = run_on(runtime, async move { addresses::find(&host, port).await });
+                to = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.map_err(timed_out)??;
+            }
+            let (runtime, target) = (this.dial_runtime.clone(), url.clone());
+            let owner = runtime.is_some().then(Handle::current);
+            let dial = run_on(runtime.as_ref(), async move { this.dial(&target, to, owner).await });
+            tokio::time::timeout(wait, dial).await.map_err(timed_out)?
         })
     }
 
     /// `owner` is the runtime that is to wait for the socket, if not the current one.
-    async fn dial(&self, url: &Url, owner: Option<Handle>) -> io::Result<Box<dyn Io>> {
+    async fn dial(
+        &self,
+        url: &Url,
+        to: Vec<SocketAddr>,
+        owner: Option<Handle>,
+    ) -> io::Result<Box<dyn Io>> {
         if url.is_unix() {
             let path = url.socket_path();
             let mut stream = UnixStream::connect(path).await?;
@@ -113,7 +140,7 @@ impl Connector {
                 Ok(Box::new(stream))
             };
         }
-        let mut stream = addresses::connect(url, self.from).await?;
+        let mut stream = addresses::connect_any(to, self.from).await?;
         if let Some(owner) = owner {
             let _entered = owner.enter();
             stream = TcpStream::from_std(stream.into_std()?)?;
