@@ -1,7 +1,7 @@
 //! `POST /rusd/disk`: a member tells its peers whether its disk is full. The body is one byte, 1
 //! for full. An etcd or an older rusd answers 404, and never sends a notice.
 
-use super::{Pool, Transport, wire};
+use super::{Pool, Transport};
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::post;
@@ -36,9 +36,9 @@ impl DiskNotifier {
                 continue;
             }
             let (pool, headers) = (self.pool.clone(), self.transport.headers_for(id));
-            let urls = member.peer_urls.clone();
+            let urls = pool.by_preference(&member.peer_urls);
             self.transport.inner.context.runtime.spawn(async move {
-                for url in urls.iter().filter_map(|url| wire::parse_url(url)) {
+                for url in urls {
                     let body = Bytes::from(vec![u8::from(is_full)]);
                     if pool.post_with(&url, PATH, headers.clone(), body, TIMEOUT).await.is_ok() {
                         return;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use prost::Message as _;
 
-use super::{Pool, parsed};
+use super::Pool;
 use rusd_base::error::{Error, Result};
 use rusd_base::ids::MemberId;
 use rusd_cluster::members::Member;
@@ -43,7 +43,7 @@ impl Pool {
 
     async fn ask(&self, urls: &[String], path: &str, body: Vec<u8>) -> Result<Bytes> {
         let body = Bytes::from(body);
-        for url in parsed(urls) {
+        for url in self.by_preference(urls) {
             let kind = "application/protobuf";
             match self.post(&url, path, kind, body.clone(), LEASE_TIMEOUT).await {
                 Ok((status, body)) if status.is_success() => return Ok(body),
@@ -64,7 +64,7 @@ impl Pool {
     ) -> Result<Vec<rpc::Member>> {
         let path = format!("/members/promote/{}", id.0);
         let headers = promotion_headers(token);
-        for url in parsed(leader_urls) {
+        for url in self.by_preference(leader_urls) {
             let (headers, wait) = (headers.clone(), PROMOTE_TIMEOUT);
             let answer = self.post_with(&url, &path, headers, Bytes::new(), wait).await;
             let Ok((status, body)) = answer else { continue };

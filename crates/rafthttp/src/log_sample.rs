@@ -2,7 +2,7 @@
 //! The body is the first and last index of interest, big-endian. An etcd or an older rusd responds
 //! with 404.
 
-use super::{Pool, Transport, wire};
+use super::{Pool, Transport};
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::post;
@@ -40,7 +40,7 @@ impl LogSampler {
     /// request has failed and is worth repeating.
     pub async fn request(&self, of: &Member, range: RangeInclusive<u64>) -> Option<LogSample> {
         let body = Bytes::from([*range.start(), *range.end()].map(u64::to_be_bytes).concat());
-        for url in of.peer_urls.iter().filter_map(|url| wire::parse_url(url)) {
+        for url in self.pool.by_preference(&of.peer_urls) {
             let headers = self.transport.headers_for(MemberId(of.id));
             match self.pool.post_with(&url, PATH, headers, body.clone(), TIMEOUT).await {
                 Ok((StatusCode::OK, body)) => return LogSample::decode(&body),

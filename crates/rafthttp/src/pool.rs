@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -26,6 +27,8 @@ const IDLE_TIME: Duration = Duration::from_secs(30);
 
 struct Address {
     turns: Semaphore,
+    /// Whether the last request to it got a response.
+    has_responded: AtomicBool,
     /// The one used last at the end.
     idle: Mutex<Vec<(Instant, Connection)>>,
 }
@@ -52,7 +55,17 @@ impl Pool {
         // Members come and go, and nobody asks the old ones again.
         addresses.retain(|_, address| Arc::strong_count(address) > 1 || address.sweep());
         let (turns, idle) = (Semaphore::new(AT_ONCE_MAX), Mutex::default());
-        Arc::clone(addresses.entry(url).or_insert(Arc::new(Address { turns, idle })))
+        let address = Address { turns, has_responded: false.into(), idle };
+        Arc::clone(addresses.entry(url).or_insert(Arc::new(address)))
+    }
+
+    /// A member's valid peer URLs, first those that responded last time. One that is never reached
+    /// would otherwise cost each request a timeout.
+    pub(crate) fn by_preference(&self, urls: &[String]) -> Vec<Url> {
+        let (mut urls, addresses) = (Vec::from_iter(super::parsed(urls)), self.addresses.lock());
+        let works = |address: &Arc<Address>| address.has_responded.load(Ordering::Relaxed);
+        urls.sort_by_cached_key(|url| !addresses.get(&url.to_string()).is_some_and(works));
+        urls
     }
 
     /// Posts `body` to `path` and returns the whole answer; `wait` bounds each of turn, dial, head
@@ -81,6 +94,18 @@ impl Pool {
     ) -> io::Result<(StatusCode, Bytes)> {
         let question = || request(Method::POST, url, path, headers.clone(), body.clone());
         let address = self.address(url);
+        let response = self.exchange(&address, url, question, wait).await;
+        address.has_responded.store(response.is_ok(), Ordering::Relaxed);
+        response
+    }
+
+    async fn exchange(
+        &self,
+        address: &Address,
+        url: &Url,
+        question: impl Fn() -> io::Result<Request<Full<Bytes>>>,
+        wait: Duration,
+    ) -> io::Result<(StatusCode, Bytes)> {
         let turn = timeout(wait, address.turns.acquire()).await;
         let _turn = turn.map_err(|_| timed_out("turn"))?;
         let mut kept = None;
@@ -158,5 +183,18 @@ mod tests {
             pool.address(&tcp(([127, 0, 0, 1], port).into()));
         }
         assert_eq!(pool.addresses.lock().len(), 2, "the one in use and the last");
+    }
+
+    #[tokio::test]
+    async fn the_url_that_responded_last_is_tried_first() {
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let urls = [&silent, &listener].map(|it| tcp(it.local_addr().unwrap()));
+        let server = tokio::spawn(async { axum::serve(listener, axum::Router::new()).await });
+        let (pool, texts) = (Pool::new(plain()), urls.each_ref().map(ToString::to_string));
+        assert_eq!(pool.by_preference(&texts), urls);
+        assert_eq!(pool.renew(&texts, 7).await, Err(rusd_base::error::Error::LeaseNotFound));
+        assert_eq!(pool.by_preference(&texts), [urls[1].clone(), urls[0].clone()]);
+        server.abort();
     }
 }

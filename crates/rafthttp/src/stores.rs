@@ -147,7 +147,7 @@ impl Stores {
     /// What these entries have done on a member; `None` if it does not answer.
     pub async fn marks(&self, of: &Member, wanted: Range<u64>) -> Option<Heard> {
         let question = Bytes::from([wanted.start, wanted.end].map(u64::to_be_bytes).concat());
-        for url in of.peer_urls.iter().filter_map(|url| wire::parse_url(url)) {
+        for url in self.pool.by_preference(&of.peer_urls) {
             match self
                 .pool
                 .post_with(&url, MARKS, self.headers(of), question.clone(), MARKS_WAIT)
@@ -173,7 +173,7 @@ impl Stores {
         let config = &self.transport.inner.context.config;
         let donor = MemberId(of.id);
         let mut refusal = "it has no URL".to_owned();
-        for url in of.peer_urls.iter().filter_map(|url| wire::parse_url(url)) {
+        for url in self.pool.by_preference(&of.peer_urls) {
             let token = ring::rand::generate(&SystemRandom::new());
             let no_token = |_| NotFetched::Failed("the system has no random numbers".to_owned());
             let token = format!("{:x}", u128::from_be_bytes(token.map_err(no_token)?.expose()));
