@@ -14,6 +14,9 @@ use std::time::Duration;
 
 /// How long one member may take to name the members to one that wants to join.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a member that joins keeps asking, and its pause. A pod may start before its network.
+const JOIN_RETRY_FOR: Duration = Duration::from_secs(15);
+const JOIN_RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// How long one member may take to tell its version.
 pub(super) const VERSION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long each member may take to say whether this one has been there before (etcd v3.5.17
@@ -54,8 +57,9 @@ fn parse(texts: &[String]) -> Vec<Url> {
 
 /// The cluster that runs at the other URLs of the flags, and who of it this member is.
 pub fn existing(config: &Config, ask: &dyn Ask) -> Result<JoinedCluster, String> {
-    let (cluster, members) = ask
-        .members(&others(config), MEMBERS_TIMEOUT)
+    let urls = others(config);
+    let time = if urls.is_empty() { Duration::ZERO } else { JOIN_RETRY_FOR };
+    let (cluster, members) = retry(time, || ask.members(&urls, MEMBERS_TIMEOUT))
         .map_err(|error| format!("cannot fetch cluster info from peer urls: {error}"))?;
     let until = SystemClock.now() + RESOLVE_TIMEOUT;
     let equal = |a: &[Url], b: &[Url]| {
@@ -69,6 +73,17 @@ pub fn existing(config: &Config, ask: &dyn Ask) -> Result<JoinedCluster, String>
         return Err("incompatible with current running cluster".to_owned());
     }
     Ok(JoinedCluster { own, cluster, members })
+}
+
+/// Repeats `attempt` until it succeeds, or `time` is over. DEVIATION: etcd asks once, and exits.
+fn retry<T>(time: Duration, mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+    let until = SystemClock.now() + time;
+    loop {
+        match attempt() {
+            Err(_) if SystemClock.now() < until => std::thread::sleep(JOIN_RETRY_PAUSE),
+            result => return result,
+        }
+    }
 }
 
 /// Matches the flags' members with those that are there by their URLs; the id of the one `name`.
@@ -268,6 +283,13 @@ mod tests {
             let all_above = versions.iter().all(is_above);
             assert_eq!(compatible(own, &members, &ask), all_above, "{versions:?}");
         }
+    }
+
+    #[test]
+    fn a_member_that_joins_asks_again_until_its_network_is_up() {
+        let mut responses = [Err("no route".to_owned()), Ok(7)].into_iter();
+        assert_eq!(retry(JOIN_RETRY_FOR, || responses.next().unwrap()), Ok(7));
+        assert_eq!(retry(Duration::ZERO, || Err::<(), _>("down".into())), Err("down".into()));
     }
 
     #[test]
