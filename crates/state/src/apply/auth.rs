@@ -199,10 +199,7 @@ pub fn permit_lease(
     if auth.permit_admin(caller).is_ok() {
         return Ok(());
     }
-    for key in leases.keys(id) {
-        auth.permit(caller, Access::Write, &key, &[])?;
-    }
-    Ok(())
+    auth.permit_writing_all(caller, |from| leases.first_key_from(id, from))
 }
 
 fn needs_admin(r: &rpc::InternalRaftRequest) -> bool {

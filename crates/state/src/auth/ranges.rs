@@ -67,6 +67,14 @@ impl Ranges {
         Ranges(merged)
     }
 
+    /// Where the range that covers `key` ends; `None` if it has no end.
+    pub(super) fn end_after(&self, key: &[u8]) -> Option<&Bytes> {
+        match self.0.get(self.0.partition_point(|(_, end)| !end.is_behind(key)))? {
+            (_, End::Before(end)) => Some(end),
+            (_, End::Open) => None,
+        }
+    }
+
     /// Whether every key of a range is covered. A range whose end is not after its key counts as
     /// that key, as in etcd, whose requests with one find nothing.
     pub fn cover(&self, key: &[u8], range_end: &[u8]) -> bool {

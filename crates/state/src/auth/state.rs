@@ -110,6 +110,23 @@ impl AuthState {
         if ranges.cover(key, range_end) { Ok(()) } else { Err(Error::PermissionDenied) }
     }
 
+    /// Whether a caller may write every key of a set, of which `first_from` gives the first that is
+    /// not below its argument. It takes one step for each of the caller's ranges, not for each key.
+    pub(crate) fn permit_writing_all(
+        &self,
+        caller: &Caller<'_>,
+        first_from: impl Fn(&Bytes) -> Option<Bytes>,
+    ) -> Result<()> {
+        let mut next = first_from(&Bytes::new());
+        while let Some(key) = next {
+            self.permit(caller, Access::Write, &key, &[])?;
+            let user = self.users.get(caller.name.as_bytes());
+            let permissions = user.and_then(|user| user.permissions.get());
+            next = permissions.and_then(|it| it.write.end_after(&key)).and_then(&first_from);
+        }
+        Ok(())
+    }
+
     /// Whether a caller may do what only root may. As in etcd, at whatever revision.
     pub fn permit_admin(&self, caller: &Caller<'_>) -> Result<()> {
         if !self.enabled {

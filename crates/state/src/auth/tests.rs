@@ -355,3 +355,25 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_set_of_keys_is_checked_once_per_range_and_as_strictly_as_key_by_key() {
+    let mut w = World::enabled();
+    w.user("u").and(w.role("r")).and(w.grant("u", "r")).unwrap();
+    for (kind, key, end) in [(1, "b", "d"), (2, "d", ""), (0, "e", "g"), (1, "g", "\0")] {
+        w.permit("r", kind, key.as_bytes(), end.as_bytes()).unwrap();
+    }
+    let all = ["a", "b", "c", "cc", "d", "d\0", "e", "g", "h", "i"].map(Bytes::from);
+    for subset in 0..1 << all.len() {
+        let keys = Vec::from_iter((0..all.len()).filter(|n| subset >> n & 1 == 1).map(|n| &all[n]));
+        let steps = std::cell::Cell::new(0);
+        let first_from = |from: &Bytes| {
+            steps.set(steps.get() + 1);
+            keys.iter().copied().find(|key| *key >= from).cloned()
+        };
+        let caller = Caller { name: "u", revision: w.store.state().revision() };
+        let expected = keys.iter().try_for_each(|key| w.may("u", Access::Write, key, b""));
+        assert_eq!(w.store.state().permit_writing_all(&caller, first_from), expected, "{keys:?}");
+        assert!(steps.get() <= 2, "{keys:?}");
+    }
+}

@@ -108,6 +108,13 @@ impl LeaseReader {
         keys_of(&shared, id).take(max).collect()
     }
 
+    /// The first key of a lease that is not below `from`.
+    pub(crate) fn first_key_from(&self, id: LeaseId, from: &Bytes) -> Option<Bytes> {
+        let shared = self.shared();
+        let entry = shared.keys.lower_bound(Bound::Included(&(id.0, from.clone())))?;
+        (entry.key().0 == id.0).then(|| entry.key().1.clone())
+    }
+
     pub fn lease_of(&self, key: &[u8]) -> Option<LeaseId> {
         self.shared().lease_of.get(key).map(|entry| LeaseId(*entry.value()))
     }
