@@ -78,7 +78,9 @@ impl Log {
             Record::State(state) => {
                 self.state = *state;
                 if let Some(snapshot) = self.pending.take_if(|at| at.0 <= state.commit) {
-                    if self.entries.get(&snapshot.0).is_none_or(|e| e.term != snapshot.1) {
+                    let differs =
+                        self.entries.get(&snapshot.0).is_none_or(|e| e.term != snapshot.1);
+                    if differs && snapshot.0 > self.released {
                         self.entries.clear();
                     }
                     self.installed = snapshot;

@@ -170,12 +170,12 @@ fn a_save_that_is_not_awaited_is_found() {
 
 #[test]
 fn a_read_context_that_is_used_again_is_found() {
-    finds_twice(Bug::ReadContextReused, [207, 150], &["stale read", "members"]);
+    finds_twice(Bug::ReadContextReused, [270, 1_397], &["stale read", "members"]);
 }
 
 #[test]
 fn a_deposed_leaders_revoke_is_found() {
-    finds_twice(Bug::RevokesByAnyone, [4, 2_069], &["before its time"]);
+    finds_twice(Bug::RevokesByAnyone, [205, 3_145], &["before its time"]);
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn members_that_begin_where_the_store_does_are_found() {
 
 #[test]
 fn members_that_the_transport_does_not_hear_of_are_found() {
-    finds(Bug::PeersForgotten, 960, |plan| plan.churn && plan.snapshots, &["liveness"]);
+    finds(Bug::PeersForgotten, 28, |plan| plan.churn && plan.snapshots, &["liveness"]);
 }
 
 #[test]
@@ -220,12 +220,12 @@ fn skipped_history_is_found() {
 #[test]
 fn members_that_are_not_written_down_are_found() {
     let kinds = ["members", "leader completeness", "log matching", "election safety"];
-    finds(Bug::MembersNotSecured, 1_673, |plan| plan.churn, &kinds);
+    finds(Bug::MembersNotSecured, 2_055, |plan| plan.churn, &kinds);
 }
 
 #[test]
 fn an_old_permission_is_found() {
-    finds(Bug::PermissionsKept, 316, |plan| plan.users, &["permission"]);
+    finds(Bug::PermissionsKept, 479, |plan| plan.users, &["permission"]);
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn a_forgotten_loss_of_entries_is_found() {
 
 #[test]
 fn events_that_are_dropped_without_a_report_are_found() {
-    finds_twice(Bug::SkipNotReported, [1, 1], &["watcher"]);
+    finds_twice(Bug::SkipNotReported, [1, 165], &["watcher"]);
 }
 
 #[test]
@@ -285,5 +285,5 @@ fn a_notice_of_a_full_disk_that_is_not_repeated_is_found() {
 
 #[test]
 fn revokes_that_a_restarted_lease_keeper_forgets_are_found() {
-    finds(Bug::RevokesForgotten, 341, |_| true, &["before its time"]);
+    finds(Bug::RevokesForgotten, 461, |_| true, &["before its time"]);
 }

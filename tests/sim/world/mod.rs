@@ -367,6 +367,10 @@ impl World {
                     process.standing()
                 ));
             }
+            let others = process.members().iter().map(|it| it.id).filter(|other| other != id);
+            if process.ports.peers != others.collect() {
+                return Err(format!("liveness: {id} dials {:?}", process.ports.peers));
+            }
             if !process.has_store() {
                 return Err(format!("liveness: {id} has no store"));
             }
