@@ -82,6 +82,11 @@ impl Scan {
         if records == 0 {
             return Err(segment.corrupt(0, "no record at the head of the segment"));
         }
+        if last && self.sparse.last == 0 {
+            // `etcdutl backup` writes the hard state before the snapshot, and may have no entry.
+            let commit = self.state.commit;
+            self.restart_if(|index, _| commit >= index);
+        }
         Ok(SegmentEnd { offset: frames.offset(), torn })
     }
 

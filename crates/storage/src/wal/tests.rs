@@ -400,6 +400,19 @@ fn a_snapshot_ahead_of_the_log_counts_once_it_is_committed() {
     assert_eq!((replay.log.first_index, replay.log.last_index), (101, 100));
 }
 
+/// As `etcdutl backup` writes it if no entry follows the snapshot.
+#[test]
+fn a_log_without_entries_begins_at_a_snapshot_that_was_committed_before_its_record() {
+    let (_tmp, dir, mut wal) = sized(SMALL);
+    wal.save(Some(&state(2, 6)), &[], true).unwrap();
+    wal.save_snapshot(6, 2, &ConfState::default()).unwrap();
+    let (mut wal, Replay { log, .. }) = reopen(wal, &dir);
+    assert_eq!((log.first_index, log.last_index, log.hard_state), (7, 6, state(2, 6)));
+    wal.save(Some(&state(3, 7)), &[entry(7, 3, 5)], true).unwrap();
+    let (_, Replay { log, .. }) = reopen(wal, &dir);
+    assert_eq!((log.first_index, log.last_index), (7, 7));
+}
+
 /// As a member left them that wrote the commit index first and was killed before the rest.
 #[test]
 fn a_commit_index_that_came_before_its_entries_does_not_count() {
