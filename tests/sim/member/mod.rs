@@ -101,11 +101,8 @@ impl Process {
                 }
                 if let (ToRaft::Flush, Some(Bug::CommitBeforeEntries)) = (&message, bug) {
                     let commit = raft.raft.driver.standing().committed;
-                    ports.save(
-                        0,
-                        Some(&HardState { commit, ..ports.disk.read().hard_state }),
-                        &[],
-                    )?;
+                    let state = HardState { commit, ..ports.disk.read().hard_state };
+                    ports.save(0, Some(&state), &[])?;
                 }
                 wants_flush = raft.handle(message, ports)?;
             }

@@ -363,13 +363,19 @@ fn check(model: &ScheduleModel, schedule: &Schedule, start: Instant) {
     assert!(size <= 3 * model.leases.len(), "{size} pairs for {} leases", model.leases.len());
 }
 
-#[test]
-fn a_renewal_waits_for_the_removal_of_a_checkpoint_that_is_on_its_way() {
+/// A leader with lease 7 of 1,000 s and a checkpoint every 300 s, and its clock by seconds.
+fn leading_with_checkpoints() -> (Schedule, impl Fn(u64) -> Instant) {
     let start = Instant::now();
-    let at = |seconds| start + Duration::from_secs(seconds);
+    let at = move |seconds| start + Duration::from_secs(seconds);
     let lease = Granted { id: LeaseId(7), ttl: 1000, remaining: 0 };
     let mut schedule = Schedule::new([lease], Some(Duration::from_secs(300)), Arc::default());
     schedule.promote(1, at(0), Duration::ZERO);
+    (schedule, at)
+}
+
+#[test]
+fn a_renewal_waits_for_the_removal_of_a_checkpoint_that_is_on_its_way() {
+    let (mut schedule, at) = leading_with_checkpoints();
     assert_eq!(schedule.take_checkpoints(at(300), 10), [(LeaseId(7), 700)]);
     assert_eq!(schedule.renew(LeaseId(7), at(301)), Renewal::Clearing { ask: true });
     assert_eq!(schedule.take_checkpoints(at(600), 10), [], "none may follow the removal");
@@ -380,11 +386,7 @@ fn a_renewal_waits_for_the_removal_of_a_checkpoint_that_is_on_its_way() {
 
 #[test]
 fn a_checkpoint_that_a_renewal_overtook_is_removed() {
-    let start = Instant::now();
-    let at = |seconds| start + Duration::from_secs(seconds);
-    let lease = Granted { id: LeaseId(7), ttl: 1000, remaining: 0 };
-    let mut schedule = Schedule::new([lease], Some(Duration::from_secs(300)), Arc::default());
-    schedule.promote(1, at(0), Duration::ZERO);
+    let (mut schedule, at) = leading_with_checkpoints();
     assert!(schedule.take_checkpoints(at(299), 10).is_empty());
     assert_eq!(schedule.renew(LeaseId(7), at(301)), Renewal::Renewed(1000));
     assert_eq!(schedule.checkpointed(LeaseId(7), 700, at(301)), Checkpointed::Outdated);
