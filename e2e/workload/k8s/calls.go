@@ -136,9 +136,6 @@ func (c *caller) deletePod(ctx context.Context, conn *grpc.ClientConn, id int) e
 }
 
 func (c *caller) read(ctx context.Context, conn *grpc.ClientConn) error {
-	if c.load.reads.Add(1)%readsPerList == 0 {
-		return c.listNamespace(ctx, conn)
-	}
 	id, pod := c.load.lockRandomPod()
 	defer pod.Unlock()
 	key := c.setKey(pods, id)

@@ -9,7 +9,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -41,7 +40,10 @@ const (
 	podUpdate
 	newEvent
 	read
+	list
 )
+
+var callKindNames = [...]string{renewal: "renewal", podUpdate: "pod", newEvent: "event", read: "read", list: "list"}
 
 // callMix is the repeating sequence of calls.
 var callMix = [...]callKind{renewal, renewal, podUpdate, renewal, renewal, newEvent, renewal, read}
@@ -64,6 +66,8 @@ type Config struct {
 	CompactInterval time.Duration
 	// EventTTL is how long events live. The default is kube-apiserver's hour.
 	EventTTL time.Duration
+	// SlowCallThreshold, if not zero, has each call that takes longer recorded in Stats.SlowCalls.
+	SlowCallThreshold time.Duration
 }
 
 // callInterval is the time between two calls on the schedule.
@@ -81,11 +85,13 @@ type objectSet struct {
 
 // A Load is the workload's clients on one cluster. The first error of any call or watcher ends it.
 type Load struct {
-	config   Config
-	ctx      context.Context
-	fail     context.CancelCauseFunc
-	conns    [apiServers]*grpc.ClientConn
-	watchers []*watcher
+	config Config
+	ctx    context.Context
+	fail   context.CancelCauseFunc
+	conns  [apiServers]*grpc.ClientConn
+	// memberNames has the member of each connection.
+	memberNames [apiServers]string
+	watchers    []*watcher
 
 	leases, pods *objectSet
 	// livePods is the number of pods, from 0 up, that calls may choose.
@@ -113,7 +119,8 @@ func Start(members []*harness.Node, config Config) *Load {
 	l.pods.preload(members[0], config.Pods)
 	revision := step.Get(members[0].Revision())
 	for i := range l.conns {
-		l.conns[i] = members[i%len(members)].Dial()
+		member := members[i%len(members)]
+		l.conns[i], l.memberNames[i] = member.Dial(), member.Name
 		for _, set := range []*objectSet{l.leases, l.pods} {
 			w := newWatcher(set, revision)
 			l.watchers = append(l.watchers, w)
@@ -159,8 +166,10 @@ type Stats struct {
 	Calls, Compactions int
 	// Elapsed lasts until the watchers have received every event.
 	Elapsed time.Duration
-	// Write latency counts from when a call was due.
-	WriteP50, WriteP99 time.Duration
+	// Latency counts from when a call was due. The reads are the linearizable reads of one pod.
+	WriteP50, WriteP99, ReadP50, ReadP99 time.Duration
+	// SlowCalls are in the order of their start.
+	SlowCalls []SlowCall
 }
 
 // Run sends calls for the duration, then waits until every watcher has received every write. The background tasks
@@ -196,17 +205,20 @@ func (l *Load) Run(duration time.Duration, background ...func(context.Context)) 
 	})
 	var calls atomic.Int64
 	next := l.schedule(running, begin, duration)
-	latencies := make([][]time.Duration, cmp.Or(l.config.UnpacedCallers, pacedCallers))
+	latencies := make([]latencyLog, cmp.Or(l.config.UnpacedCallers, pacedCallers))
 	for i := range latencies {
 		spawn(func() {
 			c := l.newCaller()
 			for due, ok := next(); ok; due, ok = next() {
 				number := int(calls.Add(1) - 1)
 				kind := callMix[number%len(callMix)]
-				step.Must(c.call(ctx, l.conns[number%apiServers], kind))
-				if kind != read {
-					latencies[i] = append(latencies[i], time.Since(due))
+				if kind == read && l.reads.Add(1)%readsPerList == 0 {
+					kind = list
 				}
+				call := SlowCall{Start: due, Member: l.memberNames[number%apiServers], Queued: time.Since(due)}
+				step.Must(c.call(ctx, l.conns[number%apiServers], kind))
+				call.Latency = time.Since(due)
+				latencies[i].record(kind, call, l.config.SlowCallThreshold)
 			}
 		})
 	}
@@ -214,10 +226,7 @@ func (l *Load) Run(duration time.Duration, background ...func(context.Context)) 
 	l.waitForWatchers()
 
 	stats.Calls, stats.Elapsed = int(calls.Load()), time.Since(begin)
-	if all := slices.Concat(latencies...); len(all) > 0 {
-		slices.Sort(all)
-		stats.WriteP50, stats.WriteP99 = all[len(all)/2], all[len(all)*99/100]
-	}
+	stats.summarize(latencies)
 	return stats
 }
 
@@ -229,6 +238,8 @@ func (c *caller) call(ctx context.Context, conn *grpc.ClientConn, kind callKind)
 		return c.updatePod(ctx, conn)
 	case newEvent:
 		return c.createEvent(ctx, conn)
+	case list:
+		return c.listNamespace(ctx, conn)
 	default:
 		return c.read(ctx, conn)
 	}

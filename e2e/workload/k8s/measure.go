@@ -20,6 +20,8 @@ type Result struct {
 	Stats
 	CPUSeconds, WrittenBytes, ContextSwitches float64
 	PeakRSSBytes                              int64
+	// DeviceBytes is from DeviceWrittenBytes, and zero without a block device. WrittenBytes is from /proc/PID/io.
+	DeviceBytes float64
 	// GeneratorCPUSeconds is the CPU time of this process.
 	GeneratorCPUSeconds float64
 }
@@ -39,6 +41,7 @@ func Measure(members []*harness.Node, config Config, duration time.Duration, onS
 	defer load.Close()
 	harness.WaitForIdleDisk(members)
 	load.Run(min(warmUp, duration/4))
+	deviceBefore, deviceErr := DeviceWrittenBytes(members[0].Dir)
 	onStart()
 
 	for _, m := range members {
@@ -59,6 +62,9 @@ func Measure(members []*harness.Node, config Config, duration time.Duration, onS
 		r.CPUSeconds += m.CPU()
 		r.WrittenBytes += m.NetWritten()
 		r.PeakRSSBytes += m.PeakRSS()
+	}
+	if deviceErr == nil {
+		r.DeviceBytes = step.Get(DeviceWrittenBytes(members[0].Dir)) - deviceBefore
 	}
 	if r.Compactions < 2 {
 		step.Failf("the run had %d compactions, want at least 2: it is too short, or the watchers stalled", r.Compactions)
