@@ -46,7 +46,13 @@ func chart(reference string, figures []comparison) string {
 	for i, c := range figures {
 		y, scale := float64(legendHeight+pairHeight*i), barWidthMax/max(c.rusd, c.reference)
 		ofRusd, ofReference := c.texts()
-		text(barLeft-12, y+barHeight+5, "end", c.label)
+		if c.run == "" {
+			text(barLeft-12, y+barHeight+5, "end", c.label)
+		} else {
+			text(barLeft-12, y+barHeight-2, "end", c.label)
+			fmt.Fprintf(&svg, `<text x="%d" y="%.0f" text-anchor="end" style="font-size: 10px">%s</text>`+"\n",
+				barLeft-12, y+2*barHeight-1, html.EscapeString(strings.ReplaceAll(c.run, "`", "")))
+		}
 		bar("rusd", barLeft, y, max(c.rusd*scale, 1), ofRusd)
 		bar("other", barLeft, y+barHeight+2, max(c.reference*scale, 1), ofReference)
 	}

@@ -26,6 +26,8 @@ type cluster struct {
 	tools string // the directory of etcd's
 	nodes []*harness.Node
 	parts bool // what was written for is asked, which costs the server some memory
+	// releaseDelays ends the row's delays, after the members have stopped.
+	releaseDelays func()
 }
 
 var usualFlags = []string{"--log-level", "error", "--quota-backend-bytes", "17179869184"}
@@ -40,8 +42,9 @@ func start(s server, tools string, r row) *cluster {
 	for _, n := range nodes {
 		n.Env = s.env
 	}
+	releaseDelays := r.delays.Apply(nodes)
 	step.Must(harness.StartAll(nodes, time.Minute))
-	return &cluster{server: s, tools: tools, nodes: nodes}
+	return &cluster{server: s, tools: tools, nodes: nodes, releaseDelays: releaseDelays}
 }
 
 func (c *cluster) endpoints() string {

@@ -4,12 +4,16 @@ import (
 	"fmt"
 	"time"
 
+	"rusd/e2e/bench/lowerbound"
+	"rusd/e2e/workload/delay"
 	"rusd/e2e/workload/k8s"
 )
 
 const (
 	defaultNodes = 5000
 	usualPods    = 30_000
+	// readsLine has the latencies of the linearizable reads.
+	readsLine = "– linearizable reads"
 )
 
 // Names of the Kubernetes cases. Those with a schedule are named by pacedName.
@@ -23,6 +27,29 @@ func pacedName(nodes int) string {
 	return fmt.Sprintf("Kubernetes: 3 members, %s nodes", rounded(float64(nodes)))
 }
 
+// The delays of the cases with a network disk or distant members.
+var (
+	slowDiskDelays = delay.Config{Fsync: 8 * time.Millisecond}
+	zoneDelays     = delay.Config{Fsync: 2 * time.Millisecond, Peer: 500 * time.Microsecond}
+	regionDelays   = delay.Config{Peer: 15 * time.Millisecond}
+)
+
+// delayedNodes is the size of the cases with delays: 2,000 nodes by default.
+func delayedNodes(nodes int) int { return nodes * 2 / 5 }
+
+func delayedName(nodes int, delays delay.Config) string {
+	name := pacedName(delayedNodes(nodes))
+	if delays.Fsync > 0 {
+		name += fmt.Sprintf(", fsync +%g ms", delays.Fsync.Seconds()*1000)
+	}
+	if delays.Peer > 0 {
+		name += fmt.Sprintf(", peers +%g ms each way", delays.Peer.Seconds()*1000)
+	}
+	return name
+}
+
+func lowerBoundName(nodes int) string { return pacedName(nodes) + ", lower bound" }
+
 // kubernetesRows are the main cases. Their total is the length of the measured phase in seconds.
 func kubernetesRows(nodes, seconds int) []row {
 	newRow := func(name string, members int, config k8s.Config, goals ...goal) row {
@@ -31,10 +58,20 @@ func kubernetesRows(nodes, seconds int) []row {
 	unpaced := func(pods int) k8s.Config {
 		return k8s.Config{Nodes: nodes, Pods: pods, UnpacedCallers: k8s.DefaultCallers}
 	}
-	cpu, written := goal{"", cpuPerThousand, 0.4, ofEtcd}, goal{"", writtenPerThousand, 1, ofEtcd}
+	delayed := func(delays delay.Config, goals ...goal) row {
+		r := newRow(delayedName(nodes, delays), 3, k8s.Config{Nodes: delayedNodes(nodes), Pods: usualPods}, goals...)
+		r.delays = delays
+		return r
+	}
+	cpu, written := goal{"", cpuPerThousand, 0.4, ofEtcd}, goal{"", devicePerThousand, 1, ofEtcd}
 	return []row{
-		newRow(pacedName(nodes), 3, k8s.Config{Nodes: nodes, Pods: usualPods}, cpu, written, goal{"", p99, 10, absolute}),
+		newRow(pacedName(nodes), 3, k8s.Config{Nodes: nodes, Pods: usualPods}, cpu, written, goal{"", p99, 10, absolute},
+			goal{"", contextSwitches, 20, absolute}),
+		{name: lowerBoundName(nodes), total: seconds, kubernetes: &k8s.Config{Nodes: nodes}, serverless: lowerBound, alone: true},
 		newRow(pacedName(nodes/10), 3, k8s.Config{Nodes: nodes / 10, Pods: usualPods}, cpu, written),
+		delayed(slowDiskDelays, goal{"", p50, 18, absolute}, goal{"", p99, 40, absolute}),
+		delayed(zoneDelays, goal{"", p50, 0.75, ofEtcd}, goal{"", p99, 0.75, ofEtcd}),
+		delayed(regionDelays, goal{readsLine, p99, 70, absolute}),
 		newRow(unpacedCluster, 3, unpaced(usualPods), goal{"", requestsPerSecond, 3.5, ofEtcd}),
 		newRow(unpacedSingle, 1, unpaced(usualPods), goal{"", cpuPerThousand, 1.0 / 6, ofEtcd}),
 		// The same cost as with fewer pods, within the noise of a run.
@@ -42,12 +79,37 @@ func kubernetesRows(nodes, seconds int) []row {
 	}
 }
 
-// kubernetesLoad measures a Kubernetes case. The latencies are those of writes.
+// kubernetesLoad measures a Kubernetes case. The latencies of its first line are those of writes.
 func kubernetesLoad(c *cluster, r row) sample {
 	got := k8s.Measure(c.nodes, *r.kubernetes, time.Duration(r.total)*time.Second, func() {})
 	return sample{
 		Rate: got.CallsPerSecond(), P50: got.WriteP50.Seconds() * 1000, P99: got.WriteP99.Seconds() * 1000,
 		CPU: got.PerCall(got.CPUSeconds) * 1000, Written: got.PerCall(got.WrittenBytes) / mib * 1000,
 		Switches: got.PerCall(got.ContextSwitches), RSS: float64(got.PeakRSSBytes) / mib,
+		Device: got.PerCall(got.DeviceBytes) / mib * 1000,
+		more:   []sample{{Row: readsLine, P50: got.ReadP50.Seconds() * 1000, P99: got.ReadP99.Seconds() * 1000}},
 	}
+}
+
+// lowerBound measures Raft's I/O alone for a Kubernetes case.
+func lowerBound(r row) sample {
+	got := lowerbound.Measure(*r.kubernetes, time.Duration(r.total)*time.Second)
+	calls := float64(got.Calls)
+	return sample{CPU: got.CPUSeconds / calls * 1000, Switches: got.ContextSwitches / calls, Device: got.DeviceBytes / calls / mib * 1000}
+}
+
+// lowerBoundText is the page's paragraph on the lower bound; empty if it was not measured.
+func (r results) lowerBoundText() string {
+	name := lowerBoundName(defaultNodes)
+	figure := func(column string) float64 { return columnNamed(column).figure(r.Samples, sample{Row: name}, rusdName) }
+	if figure(cpuPerThousand) == 0 {
+		return ""
+	}
+	text := fmt.Sprintf("\n**The lower bound** for 5,000 nodes is %s ms of CPU time and %s context switches per call",
+		rounded(figure(cpuPerThousand)), rounded(figure(contextSwitches)))
+	if device := figure(devicePerThousand); device > 0 {
+		text += fmt.Sprintf(", with %s KiB written to the device", rounded(device*1024/1000))
+	}
+	return text + ". That is the cost of three single-threaded processes that do only Raft's I/O for the same writes: they forward, " +
+		"replicate, fsync, commit, respond and send the watch events. They have no TLS, gRPC or store, and serve no reads." + r.runNote(name) + "\n"
 }

@@ -121,17 +121,30 @@ func streamed(c *cluster, r row) sample {
 // defragment gives back the room of half of the keys, while there are puts.
 func defragment(c *cluster, r row) (s sample) {
 	const pace = 500
+	c.deleteHalf(r.preload)
+	before := c.puts(pace, beforeIt, func() { time.Sleep(5 * time.Second) })
+	beside := c.puts(pace, besideIt, func() { s = c.defragment() })
+	s.more = []sample{before, beside}
+	return s
+}
+
+// defragmentAlone is the same defragmentation without other clients, so a server has no reason to throttle it.
+func defragmentAlone(c *cluster, r row) sample {
+	c.deleteHalf(r.preload)
+	return c.defragment()
+}
+
+// deleteHalf deletes the first half of the keys, and compacts them away.
+func (c *cluster) deleteHalf(keys int) {
 	conn := c.nodes[0].Conn()
-	ask[*pb.DeleteRangeResponse](conn, &pb.DeleteRangeRequest{Key: []byte(keyName(0)), RangeEnd: []byte(keyName(r.preload / 2))})
+	ask[*pb.DeleteRangeResponse](conn, &pb.DeleteRangeRequest{Key: []byte(keyName(0)), RangeEnd: []byte(keyName(keys / 2))})
 	// Deletions at the compacted revision would stay.
 	ask[*pb.CompactionResponse](conn, &pb.CompactionRequest{Revision: step.Get(c.nodes[0].Put("w", nil)), Physical: true})
 	harness.WaitForIdleDisk(c.nodes)
-	before := c.puts(pace, beforeIt, func() { time.Sleep(5 * time.Second) })
-	beside := c.puts(pace, besideIt, func() {
-		s = once(func() { ask[*pb.DefragmentResponse](conn, &pb.DefragmentRequest{}) })
-	})
-	s.more = []sample{before, beside}
-	return s
+}
+
+func (c *cluster) defragment() sample {
+	return once(func() { ask[*pb.DefragmentResponse](c.nodes[0].Conn(), &pb.DefragmentRequest{}) })
 }
 
 // newcomer is a learner that was added and is not started yet.

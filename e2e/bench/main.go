@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"rusd/e2e/bench/lowerbound"
 	"rusd/e2e/harness"
 	"rusd/e2e/step"
 )
@@ -27,6 +28,9 @@ type options struct {
 	root, binary, against, beside, out, only string
 	rounds, keys, kills, nodes, seconds      int
 	quick, list, goals, full, render, built  bool
+	merge                                    bool
+	// commit and build label the results.
+	commit, build string
 }
 
 func main() {
@@ -38,6 +42,10 @@ func main() {
 		}
 		if len(os.Args) == 3 && os.Args[1] == bareVerb {
 			serveBare(os.Args[2])
+		}
+		if len(os.Args) == 3 && os.Args[1] == lowerbound.Verb {
+			lowerbound.Serve(os.Args[2])
+			return
 		}
 		defer harness.Cleanup()
 		bench(parse())
@@ -56,12 +64,15 @@ func parse() (o options) {
 	flag.StringVar(&o.beside, "beside", "", "another server to measure beside it instead of an etcd, such as an older rusd")
 	flag.StringVar(&o.out, "out", "", "file for the table of all figures (default: e2e/out/benchmarks.md)")
 	flag.BoolVar(&o.full, "full", false, "the rows that docs/benchmarks.md shows, against etcd "+goalsEtcd+"; as root")
+	flag.BoolVar(&o.merge, "merge", false, "replace only the rows of --run or --goals in docs/benchmarks.md, labelled with their commit and build; by default against etcd "+goalsEtcd)
+	flag.StringVar(&o.commit, "commit", "", "the commit that the server was built from, for the page (default without --binary: the one checked out)")
+	flag.StringVar(&o.build, "build", "", "the command that built the server of --binary, for the page, such as 'make release'")
 	flag.BoolVar(&o.render, "render", false, "rewrite docs/benchmarks.md and its charts from docs/"+resultsFile+", without measuring")
 	flag.StringVar(&o.only, "run", "", "only rows whose name matches this regular expression; some that take long are measured only so")
 	flag.BoolVar(&o.goals, "goals", false, "the rows that have goals, beside etcd "+goalsEtcd+"; as root, half an hour a round")
 	flag.BoolVar(&o.list, "list", false, "print the names of all rows and stop")
 	flag.IntVar(&o.rounds, "rounds", 3, "alternating rounds")
-	flag.IntVar(&o.nodes, "nodes", defaultNodes, "Kubernetes nodes, at least 10; the second Kubernetes row has a tenth of them")
+	flag.IntVar(&o.nodes, "nodes", defaultNodes, "Kubernetes nodes, at least 10; the second Kubernetes row has a tenth of them, and those with delays two fifths")
 	flag.IntVar(&o.seconds, "seconds", 60, "length of a Kubernetes row's measured phase, 0 for none of those rows")
 	flag.IntVar(&o.keys, "keys", 1_000_000, "keys in the restart row, 0 for none")
 	flag.IntVar(&o.kills, "kills", 10, "kills of the leader in a round of the failover row, 0 for none")
@@ -73,14 +84,35 @@ func parse() (o options) {
 	if o.goals {
 		o.against, o.only = goalsEtcd, cmp.Or(o.only, ".")
 	}
-	if o.full {
+	if o.merge {
+		o.checkMerge()
+	}
+	hasAgainst := false
+	flag.Visit(func(f *flag.Flag) { hasAgainst = hasAgainst || f.Name == "against" })
+	if o.full || o.merge && !hasAgainst {
 		o.against = goalsEtcd
 	}
 	if o.quick {
 		o.rounds, o.keys, o.kills = 1, min(o.keys, 10_000), min(o.kills, 1)
 		o.seconds = min(o.seconds, 3)
 	}
+	if o.commit == "" && o.binary == "" {
+		// Before the run, which is long enough for another commit to be checked out.
+		o.commit = checkedOutCommit(o.root)
+	}
 	return o
+}
+
+// checkMerge rejects a run whose results may not go on the page.
+func (o options) checkMerge() {
+	switch {
+	case o.only == "":
+		step.Failf("--merge needs --run or --goals")
+	case o.quick || o.render || o.beside != "" || o.against == noCheckpoints:
+		step.Failf("--merge cannot be used with --quick, --render, --beside or --against %s", noCheckpoints)
+	case o.binary != "" && (o.commit == "" || o.build == ""):
+		step.Failf("--merge with --binary needs --commit and --build, to label the rows")
+	}
 }
 
 func bench(o options) {
@@ -103,7 +135,13 @@ func bench(o options) {
 		}
 		return
 	}
+	if o.merge && len(rows) == 0 {
+		step.Failf("--merge: no row matches %q", o.only)
+	}
 	rusd, reference := servers(o)
+	if o.merge {
+		loadResults(filepath.Join(o.root, "docs")).requireReference(reference.name)
+	}
 	turns := []server{rusd, reference}
 	var samples []sample
 	var wrong []string
@@ -164,7 +202,7 @@ func (s sample) report(r row, by server, round int) []sample {
 }
 
 // report writes the samples and a table of all figures to e2e/out. An unfiltered run against etcd also replaces the
-// page in docs; any other run writes its page to e2e/out/page.
+// page in docs, and one with --merge replaces its own rows there; any other run writes its page to e2e/out/page.
 func report(o options, reference string, samples []sample) {
 	work := filepath.Join(o.root, "e2e", "out")
 	writeJSON(filepath.Join(work, "bench.json"), samples)
@@ -172,6 +210,10 @@ func report(o options, reference string, samples []sample) {
 	writeFile(path, table(o, reference, samples))
 	fmt.Println("table:", path)
 	dir := filepath.Join(o.root, "docs")
+	if o.merge {
+		publish(dir, loadResults(dir).merge(describeRun(o, reference, samples)))
+		return
+	}
 	if o.quick || o.only != "" || o.beside != "" || o.against == noCheckpoints {
 		dir = filepath.Join(work, "page")
 	}

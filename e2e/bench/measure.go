@@ -31,6 +31,8 @@ type sample struct {
 	Database float64 `json:"of_it_database_file,omitempty"`
 	Disk     float64 `json:"mib_on_disk,omitempty"`
 	Switches float64 `json:"context_switches_per_request,omitempty"`
+	// Device is from the block device's counter, and Written from /proc/PID/io.
+	Device float64 `json:"mib_written_to_device_per_1000,omitempty"`
 	// Took are milliseconds, where a run has too few of them for a quantile: those of all rounds go together.
 	Took []float64 `json:"took_ms,omitempty"`
 
@@ -61,7 +63,8 @@ func (s sample) String() string {
 		value  float64
 	}{
 		{"%.0f/s", s.Rate}, {"p50 %.2f ms", s.P50}, {"p99 %.2f ms", s.P99}, {"%.0f MiB", s.RSS}, {"%.3g CPU s/1000", s.CPU},
-		{"%.3g MiB written/1000", s.Written}, {"%.3g switches each", s.Switches}, {"%.0f MiB on disk", s.Disk}, {"median %.0f ms", quantile(s.Took, 0.5)},
+		{"%.3g MiB written/1000", s.Written}, {"%.3g MiB to the device/1000", s.Device}, {"%.3g switches each", s.Switches},
+		{"%.0f MiB on disk", s.Disk}, {"median %.0f ms", quantile(s.Took, 0.5)},
 	} {
 		if of.value > 0 {
 			all = append(all, fmt.Sprintf(of.format, of.value))
@@ -74,10 +77,15 @@ func (s sample) String() string {
 func measure(r row, s server, tools string) (got sample, err error) {
 	var c *cluster
 	err = step.Try(func() {
+		if r.serverless != nil {
+			got = r.serverless(r)
+			return
+		}
 		if r.as != "" {
 			s.env = append(slices.Clone(s.env), "RUSD_ETCD_VERSION="+r.as)
 		}
 		c = start(s, tools, r)
+		defer c.releaseDelays()
 		defer func() { harness.Discard(c.nodes) }()
 		c.parts = r.asked
 		if r.preload > 0 {

@@ -85,12 +85,12 @@ func (r results) overhead() string {
 		cpu := func(line sample) float64 { return columnNamed(cpuPerThousand).figure(r.Samples, line, rusdName) }
 		usual, off, audited := cpu(sample{Row: s.row}), cpu(sample{Row: withoutStatistics, Of: s.row}), cpu(sample{Row: withAuditLog, Of: s.row})
 		if min(usual, off, audited) > 0 {
-			fmt.Fprintf(&rows, "| %s | %+.1f%% | %+.1f%% |\n", s.label, (usual/off-1)*100, (audited/usual-1)*100)
+			fmt.Fprintf(&rows, "| %s | %+.1f%% | %+.1f%% |%s\n", s.label, (usual/off-1)*100, (audited/usual-1)*100, r.runCell(s.row))
 		}
 	}
 	if rows.Len() == 0 {
 		return ""
 	}
 	return "\n## Cost of the statistics and the audit log\n\nThe change in rusd's CPU time per call. All other figures on this " +
-		"page are with the statistics and without an audit log.\n\n| Load | Statistics | Audit log |\n|---|--:|--:|\n" + rows.String()
+		"page are with the statistics and without an audit log.\n\n" + r.tableHead("Load", "Statistics", "Audit log") + rows.String()
 }

@@ -22,6 +22,8 @@ type section struct {
 	figures            []selection
 	// complete keeps the figures in which rusd is no better in this section, not in the last one.
 	complete bool
+	// footer, if set, returns the text after the figures.
+	footer func(results) string
 }
 
 const (
@@ -39,30 +41,38 @@ const (
 	watchThroughput = "watch, events to 10 streams of 100 watchers"
 	defrag          = "large store: defragment, with half of the keys gone"
 	compacting      = "other work: compaction of a million versions"
+	idleDefrag      = "large store: defragment without other clients"
+	idleCompaction  = "other work: compaction without other clients"
 	joinRow         = "large store: a new member gets it"
 	confinedRow     = "overload: in 512 MB, 50 callers page through 1 GB and 4 ask for 100 MB"
 	oomKilled       = "– until the kernel ends it"
 )
 
 var (
-	largeCluster = pacedName(defaultNodes)
-	smallCluster = pacedName(defaultNodes / 10)
+	largeCluster    = pacedName(defaultNodes)
+	smallCluster    = pacedName(defaultNodes / 10)
+	slowDiskCluster = delayedName(defaultNodes, slowDiskDelays)
+	zonedCluster    = delayedName(defaultNodes, zoneDelays)
+	distantCluster  = delayedName(defaultNodes, regionDelays)
 )
 
 var sections = []section{
-	{title: "Kubernetes workload", complete: true, text: "Each node renews a lease object of 500 bytes every 10 s. For every ten " +
+	{title: "Kubernetes workload", complete: true, footer: results.lowerBoundText, text: "Each node renews a lease object of 500 bytes every 10 s. For every ten " +
 		"renewals there are two updates of 6 KiB pods, two new events and two reads, of which one in 50 lists a namespace of " +
 		"100 pods: 5,000 nodes make 800 calls a second. Writes are compare-and-swap transactions, and three clients watch all " +
 		"leases and pods with previous values. Clients and peers use mutual TLS, and a run has three compactions. Latency " +
 		"counts from when a call was due. Unless stated, there are three members and 30,000 pods, and costs are summed over " +
-		"the members. The client is synthetic.", figures: []selection{
+		"the members. The client is synthetic. Bytes that the processes write are from `/proc/PID/io`; the block device's " +
+		"counter adds the file system's journal and metadata.", figures: []selection{
 		{"5,000 nodes: CPU time per call", largeCluster, "", cpuPerThousand},
-		{"5,000 nodes: written to disk per call", largeCluster, "", writtenPerThousand},
+		{"5,000 nodes: written to the device per call", largeCluster, "", devicePerThousand},
+		{"5,000 nodes: written by the processes per call", largeCluster, "", writtenPerThousand},
 		{"5,000 nodes: context switches per call", largeCluster, "", contextSwitches},
 		{"5,000 nodes: write p99", largeCluster, "", p99},
 		{"5,000 nodes: memory", largeCluster, "", peakMemory},
 		{"500 nodes: CPU time per call", smallCluster, "", cpuPerThousand},
-		{"500 nodes: written to disk per call", smallCluster, "", writtenPerThousand},
+		{"500 nodes: written to the device per call", smallCluster, "", devicePerThousand},
+		{"500 nodes: written by the processes per call", smallCluster, "", writtenPerThousand},
 		{"500 nodes: context switches per call", smallCluster, "", contextSwitches},
 		{"500 nodes: write p99", smallCluster, "", p99},
 		{"No pauses: calls", unpacedCluster, "", requestsPerSecond},
@@ -70,6 +80,17 @@ var sections = []section{
 		{"No pauses, 1 member: CPU time per call", unpacedSingle, "", cpuPerThousand},
 		{"No pauses, 1 member, 150,000 pods: CPU time per call", unpacedLarge, "", cpuPerThousand},
 		{"No pauses, 1 member, 150,000 pods: memory", unpacedLarge, "", peakMemory},
+	}},
+	{title: "Network disks and distant members", complete: true, text: "The Kubernetes workload with 2,000 nodes, or 320 calls a " +
+		"second. The delays are simulated, in the same way for both servers: a seccomp filter holds each fsync, and a TCP proxy " +
+		"delays the traffic between members. Clients are not delayed. Reads are of one pod, and go to all three members.", figures: []selection{
+		{"fsync +8 ms: write median", slowDiskCluster, "", p50},
+		{"fsync +8 ms: write p99", slowDiskCluster, "", p99},
+		{"fsync +2 ms, peers +0.5 ms each way: write median", zonedCluster, "", p50},
+		{"fsync +2 ms, peers +0.5 ms each way: write p99", zonedCluster, "", p99},
+		{"30 ms round trip: write median", distantCluster, "", p50},
+		{"30 ms round trip: linearizable read median", distantCluster, readsLine, p50},
+		{"30 ms round trip: linearizable read p99", distantCluster, readsLine, p99},
 	}},
 	{title: "Kubernetes-style lists", text: "The client pages as kube-apiserver does: 500 keys at a time, at a fixed revision, with keys " +
 		"and values of 100 bytes. The 3 million keys are written in random order. etcd counts all remaining keys for " +
@@ -97,7 +118,7 @@ var sections = []section{
 		{"Put p99 at 500/s, 3 members", stalled, beforeIt, p99},
 		{"Put p99 at 500/s, 1 member, empty store", slowWatch, beforeIt, p99},
 	}},
-	{title: "Overload and failures", text: "Put latency is that of a separate client at 500 puts/s.", chart: "overload", figures: []selection{
+	{title: "Overload and failures", text: "Put latency is that of a separate client at 500 puts/s.", chart: "overload", footer: results.confinement, figures: []selection{
 		{"Put p99 while 200 clients list 2 MB", listBurst, "puts at 500/s " + besideIt, p99},
 		{"Put p99 while 8 clients list 100 MB", hugeLists, besideCallers, p99},
 		{"Memory while 8 clients list 100 MB", hugeLists, "", peakMemory},
@@ -120,8 +141,10 @@ var sections = []section{
 		{"Put median while a member catches up", joinRow, besideIt, p50},
 		{"Put p99 while a member catches up", joinRow, besideIt, p99},
 		{"Defragmentation", defrag, "", p50},
+		{"Defragmentation without other clients", idleDefrag, "", p50},
 		{"Put p99 during defragmentation", defrag, besideIt, p99},
 		{"Compaction of 1 million revisions", compacting, "", p50},
+		{"Compaction without other clients", idleCompaction, "", p50},
 		{"Put p99 during compaction", compacting, besideIt, p99},
 	}},
 }
@@ -145,7 +168,7 @@ func isOnPage(row string) bool {
 	shows := func(s section) bool {
 		return slices.ContainsFunc(s.figures, func(f selection) bool { return f.row == row })
 	}
-	return slices.ContainsFunc(sections, shows) || slices.Contains([]string{confinedRow, kubernetesOverhead, putOverhead}, row)
+	return slices.ContainsFunc(sections, shows) || slices.Contains([]string{confinedRow, kubernetesOverhead, putOverhead, lowerBoundName(defaultNodes)}, row)
 }
 
 // baselines are parts of the names of lines that measure the machine or the client, and no server.
@@ -158,6 +181,8 @@ const margin = 0.05
 type comparison struct {
 	label, column   string
 	rusd, reference float64
+	// row is the name of the row, and run its results.runLabel.
+	row, run string
 }
 
 func (c comparison) better() bool {
@@ -175,7 +200,7 @@ func (c comparison) texts() (rusd, reference string) {
 		unit = "/s"
 	case c.column == peakMemory || c.column == onDisk:
 		unit = " MiB"
-	case c.column == writtenPerThousand:
+	case c.column == writtenPerThousand || c.column == devicePerThousand:
 		unit, divisor = " KiB", 1000.0/1024 // Per request.
 	case c.column == contextSwitches:
 		unit = ""
@@ -199,7 +224,8 @@ func rounded(value float64) string {
 
 // compare reports false unless both servers have the figure.
 func (r results) compare(label string, line sample, c column) (comparison, bool) {
-	both := comparison{label, c.head, c.figure(r.Samples, line, rusdName), c.figure(r.Samples, line, r.Reference)}
+	row := line.rowName()
+	both := comparison{label, c.head, c.figure(r.Samples, line, rusdName), c.figure(r.Samples, line, r.Reference), row, r.runLabel(row)}
 	return both, both.rusd > 0 && both.reference > 0
 }
 
@@ -256,13 +282,13 @@ func render(r results) map[string]string {
 		fmt.Fprintf(&page, "\n## %s\n\n%s\n\n", s.title, s.text)
 		if s.chart == "" {
 			page.WriteString(r.table(shown))
-			continue
+		} else {
+			path := assetsDir + "/" + s.chart + ".svg"
+			files[path] = chart(r.Reference, shown)
+			fmt.Fprintf(&page, "![%s: rusd and %s](%s)\n", s.title, r.Reference, path)
 		}
-		path := assetsDir + "/" + s.chart + ".svg"
-		files[path] = chart(r.Reference, shown)
-		fmt.Fprintf(&page, "![%s: rusd and %s](%s)\n", s.title, r.Reference, path)
-		if s.chart == "overload" {
-			page.WriteString(r.confinement())
+		if s.footer != nil {
+			page.WriteString(s.footer(r))
 		}
 	}
 	page.WriteString(r.overhead())
@@ -283,19 +309,10 @@ func (r results) introduction() string {
 
 <!-- Written by "make bench". Edit e2e/bench/page.go, then run: make bench ARGS=--render -->
 
-| Run | |
-|---|---|
-| rusd | Commit %s, built by %s |
-| Compared with | %s |
-| Hardware | %s, shared by the servers and the load generator |
-| Command | %s |
-| Date | %s |
-| Rounds | %d |
-
-The servers take turns, each case on a fresh data directory. The load comes from etcd's own benchmark tool where that
+%sThe servers take turns, each case on a fresh data directory. The load comes from etcd's own benchmark tool where that
 can generate it. Cases have one member unless stated; memory is peak RSS, summed over the members. A p99 of a few
 milliseconds can halve or double between runs. [results.json](%s) has the full results.
-`, "`"+r.Commit+"`", r.Build, r.Reference, r.Hardware, "`"+r.Command+"`", r.Date, r.Rounds, resultsFile)
+`, r.runTables(), resultsFile)
 }
 
 // confinement describes the case in which only one server has figures, because the kernel has killed the other.
@@ -305,15 +322,15 @@ func (r results) confinement() string {
 	if !killed || memory == 0 {
 		return ""
 	}
-	return fmt.Sprintf("\nIn a 512 MB cgroup, rusd serves a 1 GB store to 54 listing clients with %s MiB. %s is OOM-killed.\n",
-		rounded(memory), r.Reference)
+	return fmt.Sprintf("\nIn a 512 MB cgroup, rusd serves a 1 GB store to 54 listing clients with %s MiB. %s is OOM-killed.%s\n",
+		rounded(memory), r.Reference, r.runNote(confinedRow))
 }
 
 func (r results) table(figures []comparison) string {
-	text := fmt.Sprintf("| Measure | rusd | %s |\n|---|--:|--:|\n", r.Reference)
+	text := r.tableHead("Measure", rusdName, r.Reference)
 	for _, c := range figures {
 		rusd, reference := c.texts()
-		text += fmt.Sprintf("| %s | %s | %s |\n", c.label, rusd, reference)
+		text += fmt.Sprintf("| %s | %s | %s |%s\n", c.label, rusd, reference, r.runCell(c.row))
 	}
 	return text
 }

@@ -80,3 +80,18 @@ func TestReportUpdatesDocsOnlyAfterAnUnfilteredRun(t *testing.T) {
 		}
 	}
 }
+
+func TestPageShowsTheLowerBoundAndDelayedReads(t *testing.T) {
+	page := render(results{Reference: "etcd", Samples: []sample{
+		{Row: largeCluster, Server: rusdName, Device: 30 * 1000.0 / 1024},
+		{Row: largeCluster, Server: "etcd", Device: 20 * 1000.0 / 1024},
+		{Row: lowerBoundName(defaultNodes), Server: rusdName, CPU: 0.2, Switches: 12},
+		{Row: readsLine, Of: distantCluster, Server: rusdName, P99: 65},
+		{Row: readsLine, Of: distantCluster, Server: "etcd", P99: 130},
+	}})[pageFile]
+	for _, want := range []string{"device per call | 30 KiB | 20 KiB |", "0.2 ms of CPU time and 12 context switches", "read p99 | 65 ms | 130 ms |"} {
+		if !strings.Contains(page, want) {
+			t.Errorf("%q is not in:\n%s", want, page)
+		}
+	}
+}

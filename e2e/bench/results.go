@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io/fs"
@@ -23,15 +24,22 @@ const (
 	resultsFile = assetsDir + "/results.json"
 )
 
-// results is one run, with all that the page says about it.
+// runInfo describes how a run was measured.
+type runInfo struct {
+	Commit   string `json:"commit"`
+	Build    string `json:"build"`
+	Command  string `json:"command"`
+	Hardware string `json:"hardware"`
+	Date     string `json:"date"`
+	Rounds   int    `json:"rounds"`
+}
+
+// results is the data file: one run, and the later runs that were merged into it.
 type results struct {
-	Commit    string `json:"commit"`
-	Build     string `json:"build"`
-	Reference string `json:"reference"`
-	Command   string `json:"command"`
-	Hardware  string `json:"hardware"`
-	Date      string `json:"date"`
-	Rounds    int    `json:"rounds"`
+	// runInfo describes the rows that no merged run lists.
+	runInfo
+	Reference string      `json:"reference"`
+	Merged    []mergedRun `json:"merged,omitempty"`
 	// Provenance explains results that this program did not write itself.
 	Provenance string   `json:"provenance,omitempty"`
 	Samples    []sample `json:"samples"`
@@ -39,24 +47,28 @@ type results struct {
 
 // describeRun records how the samples were measured.
 func describeRun(o options, reference string, samples []sample) results {
-	r := results{
-		Commit: "unknown", Build: "the binary given with `--binary`", Reference: reference, Command: makeCommand(os.Args[1:]),
-		Hardware: hardware(), Date: time.Now().UTC().Format(time.DateOnly), Rounds: o.rounds, Samples: samples,
+	build := "`make release`"
+	switch {
+	case o.build != "":
+		build = "`" + o.build + "`"
+	case o.binary != "":
+		build = "the binary given with `--binary`"
+	case o.quick:
+		build = "`cargo build --release`; a `--quick` run, whose numbers mean nothing"
 	}
-	if o.binary != "" {
-		return r
-	}
-	r.Build = "`make release`"
-	if o.quick {
-		r.Build = "`cargo build --release`; a `--quick` run, whose numbers mean nothing"
-	}
-	if out, err := exec.Command("git", "-C", o.root, "describe", "--always", "--dirty", "--exclude=*").Output(); err == nil {
-		r.Commit = strings.TrimSpace(string(out))
-	}
-	return r
+	return results{Reference: reference, Samples: samples, runInfo: runInfo{
+		Commit: cmp.Or(o.commit, "unknown"), Build: build, Command: makeCommand(os.Args[1:]),
+		Hardware: hardware(), Date: time.Now().UTC().Format(time.DateOnly), Rounds: o.rounds,
+	}}
 }
 
-// makeCommand turns this program's arguments back into the command that a user types.
+// checkedOutCommit is empty outside a Git repository.
+func checkedOutCommit(root string) string {
+	out, _ := exec.Command("git", "-C", root, "describe", "--always", "--dirty", "--exclude=*").Output()
+	return strings.TrimSpace(string(out))
+}
+
+// makeCommand turns this program's arguments back into the command that a user types, without the machine's paths.
 func makeCommand(args []string) string {
 	if i := slices.Index(args, "--root"); i >= 0 {
 		args = slices.Concat(args[:i], args[i+2:])
@@ -64,7 +76,25 @@ func makeCommand(args []string) string {
 	if len(args) == 0 {
 		return "make bench"
 	}
-	return fmt.Sprintf("make bench ARGS=%q", strings.Join(args, " "))
+	placeholders := map[string]string{"binary": "PROGRAM", "beside": "PROGRAM", "out": "FILE"}
+	plain := regexp.MustCompile(`^[\w.,:=/+-]+$`)
+	// The argument passes through the user's double quotes, make, and the single quotes of the recipe's shell.
+	escaper := strings.NewReplacer(`$`, `\$\$`, `\`, `\\`, `"`, `\"`, `'`, `'\\''`)
+	args = slices.Clone(args)
+	for i, arg := range args {
+		name, _, hasValue := strings.Cut(arg, "=")
+		switch placeholder := placeholders[strings.TrimLeft(name, "-")]; {
+		case !strings.HasPrefix(arg, "-") || placeholder == "":
+			if !plain.MatchString(arg) {
+				args[i] = "'" + escaper.Replace(arg) + "'"
+			}
+		case hasValue:
+			args[i] = name + "=" + placeholder
+		case i+1 < len(args):
+			args[i+1] = placeholder
+		}
+	}
+	return `make bench ARGS="` + strings.Join(args, " ") + `"`
 }
 
 func hardware() string {

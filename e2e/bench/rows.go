@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"rusd/e2e/workload/delay"
 	"rusd/e2e/workload/k8s"
 )
 
@@ -28,6 +29,8 @@ type row struct {
 	as       string   // the version that rusd is, if it matters
 
 	kubernetes *k8s.Config // the workload of a Kubernetes case, whose cluster has mutual TLS
+	delays     delay.Config
+	serverless func(row) sample // measures in place of own, and no cluster is started
 
 	asked bool // takes long: only when --run is there and matches
 	alone bool // only for rusd: too much for etcd, or about its own features
@@ -50,6 +53,7 @@ func rowsOf(o options) []row {
 	}
 	unnoticed := goal{besideIt, p99, 1.5, beforeIt}
 	noLarger := goal{"", onDisk, 1, ofEtcd}
+	noSlower := goal{"", p50, 1, ofEtcd}
 	// A hundred keys are loaded with each entry. So the log is let go of as if they had come one by one.
 	shortLog := []string{"--snapshot-count", "1000"}
 	return slices.Concat(kubernetesRows(o.nodes, o.seconds), overheadRows(o.nodes, o.seconds), []row{
@@ -73,7 +77,7 @@ func rowsOf(o options) []row {
 			args: []string{"range", "k", "l", "--consistency=l"}},
 		{name: "page of 500 keys, out of 300,000", clients: 1, total: 100, preload: 300_000, key: podName, size: 100, own: pages},
 		{name: "page of 500 keys, out of 3,000,000", clients: 1, total: 50, preload: 3_000_000, key: podName, size: 100, shuffled: true, own: pages, asked: true,
-			goals: []goal{{"", p50, 3.0 / 626, ofEtcd}, {readBefore, p50, 1.0 / 236, ofEtcd}}},
+			goals: []goal{{"", p50, 3.0 / 626, ofEtcd}, {"", p50, 4, absolute}, {readBefore, p50, 1.0 / 236, ofEtcd}}},
 		{name: "8 callers who each list 100 MB", clients: 8, total: 24, preload: 100_000, own: lists},
 		{name: "8 callers on one core who each list 100 MB", clients: 8, total: 24, preload: 100_000, own: lists, oneCore: true, asked: true,
 			goals: []goal{{"", peakMemory, 200.0 / 2690, ofEtcd}, {besideCallers, p99, 6.0 / 137, ofEtcd}}},
@@ -99,6 +103,7 @@ func rowsOf(o options) []row {
 		// Beside other work.
 		{name: "other work: compaction of a million versions", total: 1_000_000, own: compaction, asked: true,
 			goals: []goal{unnoticed}},
+		{name: idleCompaction, total: 1_000_000, own: compactionAlone, asked: true, goals: []goal{noSlower}},
 		{name: "other work: end of 100,000 leases", total: 100_000, own: expiry, asked: true},
 		{name: "other work: end of 100,000 leases, 3 members", members: 3, total: 100_000, own: expiry, asked: true},
 		{name: "other work: events beside 10 lists of 5 MB on one connection", clients: 10, total: 400, preload: 100, size: 50_000,
@@ -133,9 +138,10 @@ func rowsOf(o options) []row {
 		{name: "large store: SIGKILL to first read, 10,000,000 keys of 100 bytes", preload: 10_000_000, size: 100, flags: shortLog, own: restart, asked: true,
 			goals: []goal{{"", p50, 0.25, ofEtcd}, noLarger}},
 		{name: "large store: snapshot", preload: 1_000_000, own: snapshots, asked: true,
-			goals: []goal{{"", p50, 1.5, plainCopy}, {"", peakMemory, 1.2, beforeIt}}},
+			goals: []goal{{"", p50, 1.5, plainCopy}, {"", peakMemory, 1.2, beforeIt}, noSlower}},
 		{name: "large store: defragment, with half of the keys gone", preload: 1_000_000, own: defragment, asked: true,
 			goals: []goal{unnoticed}},
+		{name: idleDefrag, preload: 1_000_000, own: defragmentAlone, asked: true, goals: []goal{noSlower}},
 		{name: "large store: a new member gets it", preload: 1_000_000, flags: shortLog, own: join, asked: true,
 			goals: []goal{{"", p50, 1.5, plainCopy}}},
 		{name: "large store: a new member gets it into memory, at idle priority", preload: 1_000_000, flags: shortLog, own: joinApart, asked: true,

@@ -201,19 +201,34 @@ func byJSON(c *cluster, r row) sample {
 
 // compaction takes away all but the newest versions of some keys, while there are puts to them.
 func compaction(c *cluster, r row) (s sample) {
-	const keys, pace = 10_000, 2000
-	c.load(r.total, func(i int) string { return keyName(i % keys) }, 100)
-	harness.WaitForIdleDisk(c.nodes)
+	const pace = 2000
+	c.loadVersions(r.total)
 	before := c.puts(pace, beforeIt, func() { time.Sleep(10 * time.Second) })
 	beside := c.puts(pace, besideIt, func() {
-		revision := c.revision()
-		s = once(func() {
-			ask[*pb.CompactionResponse](c.nodes[0].Conn(), &pb.CompactionRequest{Revision: revision, Physical: true})
-		})
+		s = c.compact()
 		time.Sleep(time.Second) // a quick one has some puts beside it, too
 	})
 	s.more = []sample{before, beside}
 	return s
+}
+
+// compactionAlone is the same compaction without other clients, so a server has no reason to throttle it.
+func compactionAlone(c *cluster, r row) sample {
+	c.loadVersions(r.total)
+	return c.compact()
+}
+
+// loadVersions writes count versions, spread over 10,000 keys.
+func (c *cluster) loadVersions(count int) {
+	const keys = 10_000
+	c.load(count, func(i int) string { return keyName(i % keys) }, 100)
+	harness.WaitForIdleDisk(c.nodes)
+}
+
+// compact times a physical compaction to the current revision.
+func (c *cluster) compact() sample {
+	request := &pb.CompactionRequest{Revision: c.revision(), Physical: true}
+	return once(func() { ask[*pb.CompactionResponse](c.nodes[0].Conn(), request) })
 }
 
 // expiry has leases that all end in one second, while there are puts.

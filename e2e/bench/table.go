@@ -35,6 +35,7 @@ const (
 	cpuPerThousand     = "CPU s per 1,000"
 	peakMemory         = "Peak RSS MiB"
 	writtenPerThousand = "MiB written per 1,000"
+	devicePerThousand  = "MiB to the device per 1,000"
 	contextSwitches    = "Context switches each"
 	onDisk             = "MiB on disk"
 )
@@ -46,6 +47,7 @@ var columns = []column{
 	{cpuPerThousand, "%.3g", func(s sample) float64 { return s.CPU }, 0},
 	{peakMemory, "%.0f", func(s sample) float64 { return s.RSS }, 0},
 	{writtenPerThousand, "%.2f", func(s sample) float64 { return s.Written }, 0},
+	{devicePerThousand, "%.2f", func(s sample) float64 { return s.Device }, 0},
 	{contextSwitches, "%.2f", func(s sample) float64 { return s.Switches }, 0},
 	{onDisk, "%.0f", func(s sample) float64 { return s.Disk }, 0},
 }

@@ -75,6 +75,25 @@ func (c Config) callInterval() time.Duration {
 	return renewInterval * renewalsPerMix / time.Duration(c.Nodes*len(callMix))
 }
 
+// A ScheduledCall is the outline of a call, for a generator that does not speak etcd's API.
+type ScheduledCall struct {
+	// Offset is the time from the start of the run until the call is due.
+	Offset time.Duration
+	// ValueBytes is zero for a read.
+	ValueBytes int
+	Watched    bool
+}
+
+// Schedule returns the calls of a paced run.
+func (c Config) Schedule(duration time.Duration) (calls []ScheduledCall) {
+	valueBytes := map[callKind]int{renewal: leaseBytes, podUpdate: PodBytes, newEvent: eventBytes}
+	for offset := time.Duration(0); offset < duration; offset += c.callInterval() {
+		kind := callMix[len(calls)%len(callMix)]
+		calls = append(calls, ScheduledCall{offset, valueBytes[kind], kind == renewal || kind == podUpdate})
+	}
+	return calls
+}
+
 // An objectSet is all objects of a watched resource.
 type objectSet struct {
 	*resource

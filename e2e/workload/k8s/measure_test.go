@@ -38,3 +38,17 @@ func TestDeviceCounterIsTheWrittenSectors(t *testing.T) {
 		t.Error("/proc has a block device")
 	}
 }
+
+func TestScheduleHasTheWorkloadsMix(t *testing.T) {
+	calls := Config{Nodes: 5000}.Schedule(time.Second)
+	bySize, watched := map[int]int{}, 0
+	for _, call := range calls {
+		bySize[call.ValueBytes]++
+		if call.Watched {
+			watched++
+		}
+	}
+	if len(calls) != 800 || bySize[leaseBytes] != 500 || bySize[PodBytes] != 100 || bySize[eventBytes] != 100 || watched != 600 {
+		t.Errorf("%d calls, %d watched, by size: %v", len(calls), watched, bySize)
+	}
+}

@@ -1,0 +1,118 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"rusd/e2e/step"
+)
+
+// A mergedRun is a later run with --merge. Its rows replace those of the same names in earlier runs.
+type mergedRun struct {
+	runInfo
+	Rows []string `json:"rows"`
+}
+
+// rowName is the row that a sample belongs to, also if it is of a further line.
+func (s sample) rowName() string { return cmp.Or(s.Of, s.Row) }
+
+// requireReference fails unless a run against this server may be merged: the page has one column for it.
+func (r results) requireReference(reference string) {
+	if reference != r.Reference {
+		step.Failf("--merge: the page compares with %s, and this run with %s", r.Reference, reference)
+	}
+}
+
+// merge returns r with the rows of a later run. A row is replaced whole, with both servers and all rounds and lines.
+func (r results) merge(later results) results {
+	r.requireReference(later.Reference)
+	added := mergedRun{runInfo: later.runInfo}
+	for _, s := range later.Samples {
+		if !slices.Contains(added.Rows, s.rowName()) {
+			added.Rows = append(added.Rows, s.rowName())
+		}
+	}
+	isReplaced := func(row string) bool { return slices.Contains(added.Rows, row) }
+	retained := slices.DeleteFunc(slices.Clone(r.Samples), func(s sample) bool { return isReplaced(s.rowName()) })
+	if len(retained) == 0 {
+		return later
+	}
+	var runs []mergedRun
+	for _, run := range r.Merged {
+		if run.Rows = slices.DeleteFunc(slices.Clone(run.Rows), isReplaced); len(run.Rows) > 0 {
+			runs = append(runs, run)
+		}
+	}
+	r.Samples, r.Merged = append(retained, later.Samples...), append(runs, added)
+	return r
+}
+
+// runs returns the full run and then the merged ones.
+func (r results) runs() []runInfo {
+	all := []runInfo{r.runInfo}
+	for _, run := range r.Merged {
+		all = append(all, run.runInfo)
+	}
+	return all
+}
+
+// runLabel names the run, commit and build that a row was measured with. It is empty if the page has only one run.
+func (r results) runLabel(row string) string {
+	if len(r.Merged) == 0 {
+		return ""
+	}
+	i := 1 + slices.IndexFunc(r.Merged, func(run mergedRun) bool { return slices.Contains(run.Rows, row) })
+	run := r.runs()[i]
+	return fmt.Sprintf("Run %d: `%s`, %s", i+1, run.Commit, run.Build)
+}
+
+// runNote is runLabel as a further sentence of a paragraph.
+func (r results) runNote(row string) string {
+	if label := r.runLabel(row); label != "" {
+		return " (" + label + ".)"
+	}
+	return ""
+}
+
+// runCell is runLabel as a further cell of a table's line.
+func (r results) runCell(row string) string {
+	if label := r.runLabel(row); label != "" {
+		return " " + label + " |"
+	}
+	return ""
+}
+
+// tableHead starts a table with a label, two figures and, if the page has several runs, the column of runCell.
+func (r results) tableHead(label, first, second string) string {
+	if len(r.Merged) == 0 {
+		return fmt.Sprintf("| %s | %s | %s |\n|---|--:|--:|\n", label, first, second)
+	}
+	return fmt.Sprintf("| %s | %s | %s | Measured in |\n|---|--:|--:|---|\n", label, first, second)
+}
+
+// runTables describes each run.
+func (r results) runTables() string {
+	var text strings.Builder
+	if len(r.Merged) > 0 {
+		text.WriteString("The figures come from several runs. Each names its run, and has both servers measured in that run.\n\n")
+	}
+	for i, run := range r.runs() {
+		title := "Run"
+		if len(r.Merged) > 0 {
+			title = fmt.Sprint("Run ", i+1)
+		}
+		fmt.Fprintf(&text, `| %s | |
+|---|---|
+| rusd | Commit %s, built by %s |
+| Compared with | %s |
+| Hardware | %s, shared by the servers and the load generator |
+| Command | %s |
+| Date | %s |
+| Rounds | %d |
+
+`, title, "`"+run.Commit+"`", run.Build, r.Reference, run.Hardware, "`"+strings.ReplaceAll(run.Command, "|", `\|`)+"`", run.Date, run.Rounds)
+	}
+	return text.String()
+}
