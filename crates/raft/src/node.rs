@@ -4,6 +4,7 @@
 //! simulation.
 
 mod apply_backlog;
+mod batching;
 mod changes;
 mod forwarded;
 mod log_loss;
@@ -18,6 +19,7 @@ use crate::ready::World;
 use crate::snapshot_transfers::Sending;
 use crate::validate::Refused;
 use apply_backlog::ApplyBacklog;
+use batching::ProposalBatching;
 use bytes::Bytes;
 use changes::Changes;
 use forwarded::Forwarded;
@@ -99,6 +101,7 @@ pub struct RaftNode<A: Archive, W, R> {
     gone: Gone<W, R>,
     standing: Standing,
     proposals: VecDeque<Proposal<W>>,
+    batching: ProposalBatching,
     changes: Changes<W>,
     forwarded: Forwarded,
     /// Who waits for entries that are proposed and not yet handed to the store.
@@ -167,6 +170,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
             gone,
             standing: Standing::default(),
             proposals: VecDeque::new(),
+            batching: ProposalBatching::default(),
             changes: Changes::default(),
             forwarded: Forwarded::default(),
             registered: Vec::new(),
@@ -282,6 +286,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
     pub fn saved(&mut self, number: u64, outside: &mut impl Outside) {
         let mut sorted = Sorted { outside, wanted: &mut self.wanted, wrote: false };
         self.driver.saved(number, &mut sorted);
+        self.batching.record_write_end();
     }
 
     /// Hands what has gathered to raft and does its next turn. What comes of it is to be done
@@ -302,9 +307,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
             return Ok(Some(deeds));
         }
         self.hand_on_forwarded();
-        // What comes while the disk is at work shares its next turn.
-        let stall = outside.busy_since().map(|since| now.saturating_duration_since(since));
-        if stall.is_none_or(|stall| self.proposes_despite(stall)) {
+        if self.batching.may_propose(now, outside.busy_since(), self.standing.is_alone) {
             self.hand_on_change(&mut deeds);
             self.hand_on_proposals(&mut deeds);
         }
@@ -386,6 +389,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         if payloads.is_empty() {
             return;
         }
+        self.batching.record_batch(payloads.iter().map(Bytes::len).sum());
         match self.driver.propose(payloads) {
             Ok(()) => self.registered.extend(waiters),
             Err(_) => deeds.push(Deed::Dropped(waiters.into_iter().map(|(_, w)| w).collect())),

@@ -42,6 +42,8 @@ pub(crate) fn node(id: u64, count: u64) -> Driver<NoArchive> {
 pub(crate) struct Outside {
     pub(crate) mail: Vec<Message>,
     pub(crate) stalls: bool,
+    /// When the write in progress began.
+    pub(crate) busy_since: Option<std::time::Instant>,
     pub(crate) saved: Vec<u64>,
     /// The newest commit index that was written down.
     committed: u64,

@@ -8,11 +8,8 @@ use super::RaftNode;
 use crate::log::Archive;
 use std::time::{Duration, Instant};
 
-/// Tenths of the election timeout after which a leader's proposals stop waiting for its disk. They
-/// show whether the disks of the others are faster.
-const PROPOSALS_WAIT_TENTHS: u32 = 4;
-/// Tenths of it after which the leader transfers its leadership. With the next tick and the
-/// election, that is still within the timeout after which an etcd leader would be replaced.
+/// Tenths of the election timeout after which the leader transfers its leadership. With the next
+/// tick and the election, that is still within the timeout after which an etcd leader is replaced.
 pub(super) const TRANSFER_TENTHS: u32 = 7;
 /// A member does so once in this time: each new leader restarts all leases, so where disks take
 /// turns in being slow, leaders should not. A stalled disk is exempt.
@@ -22,14 +19,6 @@ pub(super) const TRANSFER_INTERVAL_MIN: Duration = Duration::from_secs(60);
 pub(super) const STALL_MIN: Duration = Duration::from_secs(2);
 
 impl<A: Archive, W, R> RaftNode<A, W, R> {
-    /// Whether proposals go to Raft although the current write has taken `elapsed`.
-    pub(super) fn proposes_despite(&self, elapsed: Duration) -> bool {
-        self.standing.is_leader
-            && !self.standing.is_alone
-            && elapsed >= self.election_timeout * PROPOSALS_WAIT_TENTHS / 10
-            && !self.driver.is_saving()
-    }
-
     /// Takes note that the current write has taken `elapsed`, which is zero if there is none.
     pub(super) fn check_stall(&mut self, now: Instant, elapsed: Duration) {
         let is_outrun = self.driver.is_outrun();

@@ -9,7 +9,7 @@ const EVERYONE: [MemberId; 3] = [MemberId(1), MemberId(2), MemberId(3)];
 
 impl Outside for Disk {
     fn busy_since(&mut self) -> Option<Instant> {
-        None
+        self.busy_since
     }
 
     fn draw(&mut self) -> u64 {
@@ -426,4 +426,54 @@ fn held_back_membership_change_expires() {
     let ticks = forwarded::KEPT_TIMEOUTS_MAX * trio.nodes[0].driver.election_ticks();
     (0..=ticks).for_each(|_| trio.tick());
     assert_eq!(trio.nodes[0].forwarded.bytes(), 0);
+}
+
+/// Entries that `node` sends to a peer after it got one proposal of `bytes`, at `now`.
+fn sent_after_proposal(node: &mut TestNode, bytes: usize, now: Instant, disk: &mut Disk) -> usize {
+    let proposal = Proposal { id: 1, data: vec![7; bytes].into(), waiter: None };
+    assert!(node.propose(proposal, 4).is_ok());
+    run(node, now, disk);
+    let peer = disk.mail.first().map(|message| message.to);
+    disk.mail.drain(..).filter(|sent| Some(sent.to) == peer).map(|sent| sent.entries.len()).sum()
+}
+
+fn busy_disk(since: Instant) -> Disk {
+    let mut disk = Disk::default();
+    (disk.stalls, disk.busy_since) = (true, Some(since));
+    disk
+}
+
+#[test]
+fn proposals_wait_for_at_most_one_write_of_a_disk_that_is_never_idle() {
+    let Trio { nodes, now, .. } = Trio::new();
+    for mut node in nodes {
+        let mut disk = busy_disk(now);
+        sent_after_proposal(&mut node, 1, now, &mut disk);
+        assert_eq!(sent_after_proposal(&mut node, 1, now, &mut disk), 0, "a batch gathers");
+        node.saved(0, &mut disk);
+        assert!(sent_after_proposal(&mut node, 1, now, &mut disk) >= 2);
+    }
+}
+
+#[test]
+fn proposals_do_not_wait_for_a_slow_disk() {
+    let (Trio { nodes, now, .. }, fsync) = (Trio::new(), Duration::from_millis(8));
+    for mut node in nodes {
+        let mut disk = busy_disk(now);
+        run(&mut node, now, &mut disk);
+        assert_eq!(sent_after_proposal(&mut node, 1, now + fsync / 2, &mut disk), 1);
+        node.saved(0, &mut disk);
+        disk.busy_since = Some(now + fsync);
+        for _ in 0..3 {
+            assert_eq!(sent_after_proposal(&mut node, 1, now + fsync, &mut disk), 1);
+        }
+    }
+}
+
+#[test]
+fn proposals_during_a_hung_write_are_bounded() {
+    let Trio { mut nodes, now, .. } = Trio::new();
+    let (mut disk, later) = (busy_disk(now), now + Duration::from_secs(1));
+    let sent = (0..100).map(|_| sent_after_proposal(&mut nodes[0], 100_000, later, &mut disk));
+    assert!((1..=11).contains(&sent.sum::<usize>()));
 }
