@@ -170,12 +170,12 @@ fn a_save_that_is_not_awaited_is_found() {
 
 #[test]
 fn a_read_context_that_is_used_again_is_found() {
-    finds_twice(Bug::ReadContextReused, [270, 1_397], &["stale read", "members"]);
+    finds_twice(Bug::ReadContextReused, [373, 2_654], &["stale read", "members"]);
 }
 
 #[test]
 fn a_deposed_leaders_revoke_is_found() {
-    finds_twice(Bug::RevokesByAnyone, [205, 3_145], &["before its time"]);
+    finds_twice(Bug::RevokesByAnyone, [649, 3_374], &["before its time"]);
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn members_that_begin_where_the_store_does_are_found() {
 
 #[test]
 fn members_that_the_transport_does_not_hear_of_are_found() {
-    finds(Bug::PeersForgotten, 28, |plan| plan.churn && plan.snapshots, &["liveness"]);
+    finds(Bug::PeersForgotten, 89, |plan| plan.churn && plan.snapshots, &["liveness"]);
 }
 
 #[test]
@@ -220,12 +220,12 @@ fn skipped_history_is_found() {
 #[test]
 fn members_that_are_not_written_down_are_found() {
     let kinds = ["members", "leader completeness", "log matching", "election safety"];
-    finds(Bug::MembersNotSecured, 2_055, |plan| plan.churn, &kinds);
+    finds(Bug::MembersNotSecured, 4_290, |plan| plan.churn, &kinds);
 }
 
 #[test]
 fn an_old_permission_is_found() {
-    finds(Bug::PermissionsKept, 479, |plan| plan.users, &["permission"]);
+    finds(Bug::PermissionsKept, 521, |plan| plan.users, &["permission"]);
 }
 
 #[test]
@@ -265,7 +265,7 @@ fn lifecycles_keep_the_invariants_with_full_disks_and_rolled_back_logs() {
 fn a_forgotten_loss_of_entries_is_found() {
     let kinds = ["leader completeness", "log matching", "lost write", "another history"];
     let rolls_back = |plan: Plan| plan.founders == 3 && !plan.snapshots && !plan.churn;
-    finds(Bug::LostEntryForgotten, LIFECYCLE_FROM + 219, rolls_back, &kinds);
+    finds(Bug::LostEntryForgotten, LIFECYCLE_FROM + 274, rolls_back, &kinds);
 }
 
 #[test]
@@ -275,7 +275,7 @@ fn events_that_are_dropped_without_a_report_are_found() {
 
 #[test]
 fn leases_that_lease_keeper_does_not_learn_of_are_found() {
-    finds(Bug::LeasesNotRestored, 89, |plan| plan.snapshots, &["never expires"]);
+    finds(Bug::LeasesNotRestored, 404, |plan| plan.snapshots, &["never expires"]);
 }
 
 #[test]

@@ -2,10 +2,13 @@
 
 use crate::log::{Archive, Log, LogStart};
 use crate::persist::Saving;
+use crate::probes::Probes;
 use crate::validate::{self, Refused};
 use bytes::Bytes;
 use prost::Message as _;
-use raft::{Config, GetEntriesContext, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
+use raft::{
+    Config, GetEntriesContext, ProgressState, RawNode, ReadOnlyOption, SnapshotStatus, StateRole,
+};
 use rusd_base::error::Error;
 use rusd_base::ids::MemberId;
 use rusd_base::limits;
@@ -104,6 +107,7 @@ pub struct Driver<A: Archive> {
     early_ticks: usize,
     /// Counts the read indexes that peers have asked this member for as the leader.
     peer_reads: u64,
+    probes: Probes,
 }
 
 impl<A: Archive> Driver<A> {
@@ -139,6 +143,7 @@ impl<A: Archive> Driver<A> {
             acks_commits: false,
             early_ticks: 0,
             peer_reads: 0,
+            probes: Probes::default(),
         })
     }
 
@@ -288,6 +293,8 @@ impl<A: Archive> Driver<A> {
         let is_empty_append = message.get_msg_type() == MessageType::MsgAppend
             && message.entries.is_empty()
             && (message.term, message.from) == (standing.term, standing.leader.0);
+        let probed = self.probes.take_response(&message) && !message.reject;
+        let probed = probed.then_some(message.from);
         // The crate's own errors here (an unknown peer's response, a dropped proposal) change
         // nothing; the sender retries as it would after a lost message.
         let _ = self.raw.step(message);
@@ -295,7 +302,20 @@ impl<A: Archive> Driver<A> {
         if is_empty_append && has_committed && !self.acks_commits {
             self.drop_commit_ack();
         }
+        if let Some(peer) = probed.filter(|&peer| self.is_probing(peer)) {
+            // It has accepted an empty repeat, which tells the crate nothing new: the entries were
+            // lost, and need not wait for the next heartbeat.
+            self.raw.raft.mut_prs().get_mut(peer).into_iter().for_each(|it| it.resume());
+            self.raw.raft.send_append(peer);
+        }
         Ok(())
+    }
+
+    /// Whether this member leads, and sends `peer` one append at a time.
+    fn is_probing(&self, peer: u64) -> bool {
+        let raft = &self.raw.raft;
+        raft.state == StateRole::Leader
+            && raft.prs().get(peer).is_some_and(|progress| progress.state == ProgressState::Probe)
     }
 
     /// Makes the context of a peer's read index unique, by a number that [`Driver::work`] takes off
@@ -503,6 +523,10 @@ impl<A: Archive> Driver<A> {
                 for entry in &mut message.entries {
                     entry.data.truncate(entry.data.len().saturating_sub(size_of::<u64>()));
                 }
+            } else if message.get_msg_type() == MessageType::MsgAppend
+                && self.is_probing(message.to)
+            {
+                self.probes.send(message);
             }
         }
         let term = self.raw.raft.term;

@@ -9,6 +9,7 @@ pub mod leader_only;
 pub mod log;
 pub mod node;
 mod persist;
+mod probes;
 pub mod reads;
 pub mod ready;
 pub mod snapshot_transfers;

@@ -518,3 +518,34 @@ fn a_heartbeat_makes_up_for_a_lost_acknowledgement() {
     settle(&mut nodes);
     assert_eq!(nodes[0].progress(MemberId(3)), Ok((last, last)));
 }
+
+/// A leader whose third member has missed two entries, and is being probed.
+fn probing() -> Vec<Driver<NoArchive>> {
+    let mut nodes = led(3);
+    nodes[0].report_unreachable(MemberId(3));
+    nodes[0].propose(vec!["a".into(), "b".into()]).unwrap();
+    talk(&mut nodes, |message| message.to == 3);
+    nodes
+}
+
+#[test]
+fn probe_entries_are_not_repeated_while_they_may_be_in_transit() {
+    let (mut nodes, repeated) = (probing(), std::cell::Cell::new(0));
+    for _ in 0..5 {
+        nodes[0].tick();
+        // Heartbeats have a stream of their own, so they overtake the appends.
+        talk(&mut nodes, |message| {
+            let is_append = message.to == 3 && message.get_msg_type() == MessageType::MsgAppend;
+            repeated.set(repeated.get() + if is_append { message.entries.len() } else { 0 });
+            is_append
+        });
+    }
+    assert_eq!(repeated.get(), 0);
+}
+
+#[test]
+fn lost_probe_is_repeated_within_one_heartbeat() {
+    let mut nodes = probing();
+    nodes[0].tick();
+    assert_eq!(settle(&mut nodes)[2].len(), 2);
+}
