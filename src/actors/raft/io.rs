@@ -136,8 +136,7 @@ impl RaftPorts<WalReader> for RaftIo {
     }
 
     fn record_snapshot(&mut self, index: u64, term: u64, conf_state: ConfState) {
-        self.log.run(move |wal| wal.save_snapshot(index, term, &conf_state));
-        self.log.report(WalSynced::Snapshot(index));
+        self.log.record_snapshot(index, term, conf_state);
     }
 
     fn compact_log(&mut self, raft: &mut Raft<WalReader>, cause: LogCompaction) {

@@ -12,7 +12,7 @@ use crate::actors::rt;
 use parking_lot::{Condvar, Mutex};
 use rusd_base::clock::Clock;
 use rusd_base::limits::LOG_UNSAVED_BYTES_MAX;
-use rusd_pb::raftpb::{Entry, HardState};
+use rusd_pb::raftpb::{ConfState, Entry, HardState};
 use rusd_storage::wal::{Spare, Wal, WalError};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -36,6 +36,8 @@ enum Job {
         hard_state: Option<HardState>,
         entries: Vec<Entry>,
     },
+    /// The index, term and members of the member's own snapshot.
+    Snapshot(u64, u64, ConfState),
     Run(Run),
     /// Goes back to RaftActor once everything before it is durable.
     Report(WalSynced),
@@ -45,7 +47,7 @@ impl Job {
     fn bytes(&self) -> usize {
         match self {
             Job::Save { entries, .. } => entries.iter().map(|entry| entry.data.len()).sum(),
-            Job::Run(_) | Job::Report(_) => 0,
+            Job::Snapshot(..) | Job::Run(_) | Job::Report(_) => 0,
         }
     }
 }
@@ -124,6 +126,12 @@ impl LogWriter {
     pub(super) fn save(&self, number: u64, hard_state: Option<&HardState>, entries: &[Entry]) {
         let (hard_state, entries) = (hard_state.copied(), entries.to_vec());
         self.push(Job::Save { number, hard_state, entries });
+    }
+
+    /// Hands over the record of a snapshot, which shares a sync with the entries around it.
+    /// [`WalSynced::Snapshot`] follows.
+    pub(super) fn record_snapshot(&self, index: u64, term: u64, conf_state: ConfState) {
+        self.push(Job::Snapshot(index, term, conf_state));
     }
 
     /// Has something done to the log when everything before it is on disk.
@@ -237,30 +245,27 @@ fn work(
     state: &Publisher<PublishedWal>,
     raft: &Mailbox<WalSynced>,
 ) -> Result<u64, WalError> {
-    let (mut saved, mut is_synced) = (0, true);
-    let sync = |wal: &mut Wal, is_synced: &mut bool| {
-        if !std::mem::replace(is_synced, true) {
-            wal.sync()?;
-        }
-        state.publish_synced(wal.commit_durable(), wal.written_bytes());
-        Ok(())
-    };
+    let (mut saved, mut events) = (0, Vec::new());
     for job in jobs {
         match job {
             Job::Save { number, hard_state, entries } => {
                 wal.save(hard_state.as_ref(), &entries, false)?;
-                (saved, is_synced) = (saved.max(number), false);
+                saved = saved.max(number);
+            }
+            Job::Snapshot(index, term, conf_state) => {
+                wal.append_snapshot(index, term, &conf_state)?;
+                events.push(WalSynced::Snapshot(index));
             }
             Job::Run(run) => {
-                sync(wal, &mut is_synced)?;
+                wal.sync()?;
+                state.publish_synced(wal.commit_durable(), wal.written_bytes());
                 run(wal)?;
             }
-            Job::Report(event) => {
-                sync(wal, &mut is_synced)?;
-                raft.send(event);
-            }
+            Job::Report(event) => events.push(event),
         }
     }
-    sync(wal, &mut is_synced)?;
+    wal.sync()?;
+    state.publish_synced(wal.commit_durable(), wal.written_bytes());
+    events.into_iter().for_each(|event| raft.send(event));
     Ok(saved)
 }

@@ -122,6 +122,8 @@ pub struct Wal {
     crc: u32,
     /// Bytes written since it was opened.
     written: u64,
+    /// Nothing was written since the last sync.
+    is_synced: bool,
     /// Commit index of the newest hard state that is synced.
     commit_durable: u64,
     segment_bytes: u64,
@@ -198,6 +200,7 @@ impl Wal {
             offset: buf.len() as u64,
             crc,
             written: 0,
+            is_synced: true,
             commit_durable: 0,
             segment_bytes,
             spare: Arc::new(Spare::new(dir, segment_bytes)),
@@ -267,6 +270,7 @@ impl Wal {
             offset,
             crc: found.crc,
             written: 0,
+            is_synced: true,
             commit_durable: hard_state.commit,
             segment_bytes,
             spare: Arc::new(Spare::new(&dir, segment_bytes).with_allocated(allocated)),
@@ -299,10 +303,10 @@ impl Wal {
         self.poison_on_error(result)
     }
 
-    /// Makes everything saved durable.
+    /// Makes everything saved durable. It costs nothing if that is so already.
     pub fn sync(&mut self) -> Result<(), WalError> {
         self.check_poison()?;
-        let result = self.sync_tail();
+        let result = if self.is_synced { Ok(()) } else { self.sync_tail() };
         self.poison_on_error(result)
     }
 
@@ -422,6 +426,7 @@ impl Wal {
     /// Writes records behind the last one, the newest with this checksum.
     fn write_at_end(&mut self, buf: &[u8], crc: u32) -> Result<(), WalError> {
         let begin = SystemClock.now();
+        self.is_synced = false;
         failpoint::io(failpoint::WAL_WRITE)
             .and_then(|()| self.tail.file.write_all_at(buf, self.offset))
             .map_err(|e| self.tail.io(e))?;
@@ -452,7 +457,7 @@ impl Wal {
             tracing::warn!(?took, "expected-duration" = ?SLOW_SYNC, "slow fdatasync");
         }
         result?;
-        self.commit_durable = self.state.commit;
+        (self.is_synced, self.commit_durable) = (true, self.state.commit);
         if let Some(promise) = &self.promise
             && let Err(error) = promise.note(self.metadata, self.reach())
         {
@@ -463,10 +468,9 @@ impl Wal {
     }
 
     /// Closes the segment and goes on in a new one, which gets its name only when its head is
-    /// durable.
+    /// durable, and all of the old one. The two are synced at the same time, since writes wait.
     fn cut(&mut self) -> Result<(), WalError> {
         self.tail.file.set_len(self.offset).map_err(|e| self.tail.io(e))?;
-        self.sync_tail()?;
         let last = self.sparse.read().last;
         let seq = self.tail.seq + 1;
         let path = self.dir.join(segment_name(seq, last + 1));
@@ -485,7 +489,12 @@ impl Wal {
             });
         }
         file.write_all_at(&self.buf, 0).map_err(io(&tmp))?;
-        file.sync_data().map_err(io(&tmp))?;
+        std::thread::scope(|scope| {
+            let head = std::thread::Builder::new().spawn_scoped(scope, || file.sync_data());
+            self.sync_tail()?;
+            let synced = head.ok().and_then(|head| head.join().ok());
+            synced.unwrap_or_else(|| file.sync_data()).map_err(io(&tmp))
+        })?;
         std::fs::rename(&tmp, &path).map_err(io(&path))?;
         self.dir_file.sync_all().map_err(io(&self.dir))?;
         tracing::info!(path = %path.display(), "created a new WAL segment");

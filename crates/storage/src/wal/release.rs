@@ -40,13 +40,23 @@ impl Wal {
         term: u64,
         conf_state: &ConfState,
     ) -> Result<(), WalError> {
+        self.append_snapshot(index, term, conf_state).and_then(|()| self.sync())
+    }
+
+    /// As [`Wal::save_snapshot`], but the record becomes durable with the next sync.
+    pub fn append_snapshot(
+        &mut self,
+        index: u64,
+        term: u64,
+        conf_state: &ConfState,
+    ) -> Result<(), WalError> {
         self.check_poison()?;
         let mut buf = Vec::new();
         let crc = record::put_record(&mut buf, &mut self.scratch, self.crc, SNAPSHOT, |out| {
             record::put_snapshot(out, index, term);
             record::put_conf_state(out, conf_state);
         });
-        let result = self.write_at_end(&buf, crc).and_then(|()| self.sync_tail());
+        let result = self.write_at_end(&buf, crc);
         self.poison_on_error(result)
     }
 

@@ -329,6 +329,16 @@ fn a_failed_write_is_the_last_one() {
 }
 
 #[test]
+fn a_cut_leaves_nothing_to_sync() {
+    let (_tmp, _, mut wal) = sized(SMALL);
+    wal.save(Some(&state(1, 1)), &[entry(1, 1, SMALL as usize)], false).unwrap();
+    assert_eq!((wal.tail.seq, wal.commit_durable()), (1, 1));
+    let refuses_syncs = File::open("/dev/null").unwrap();
+    wal.tail = Arc::new(Segment { file: refuses_syncs, path: "/dev/null".into(), seq: 1 });
+    wal.sync().unwrap();
+}
+
+#[test]
 fn wal_without_fsync_asks_nothing_of_the_disk() {
     for no_fsync in [false, true] {
         let (_tmp, _, mut wal) = sized(SMALL);
