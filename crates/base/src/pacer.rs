@@ -10,7 +10,7 @@ const PAUSE: Duration = Duration::from_micros(100);
 /// Chunks of bulk work between two pauses. About 0.4 ms for each holds the p99 of puts.
 const CHUNKS_PER_PAUSE: u32 = 3;
 /// Time after a foreground request during which more are expected.
-const FOREGROUND_WINDOW: Duration = Duration::from_secs(1);
+pub const FOREGROUND_WINDOW: Duration = Duration::from_secs(1);
 
 /// Shared by admission control and WatchHub. It only advises: the caller sets a timer.
 #[derive(Debug, Default)]

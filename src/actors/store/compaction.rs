@@ -7,6 +7,7 @@ use super::StoreActor;
 use crate::actors::rt;
 use actix::{AsyncContext, Context, Handler, Message};
 use rusd_base::failpoint;
+use rusd_base::pacer::FOREGROUND_WINDOW;
 use rusd_base::threads;
 use rusd_mvcc::backend::BackendError;
 use rusd_mvcc::{CompactProgress, CutOff, Looked};
@@ -20,6 +21,9 @@ const INDEX_WAIT_MAX: Duration = Duration::from_secs(2);
 /// pauses between them are no longer than this, and are taken from the one behind the batch.
 const STEP_ROWS_MAX: usize = 256;
 const STEP_PAUSE_MAX: Duration = Duration::from_millis(2);
+/// Pauses up to etcd's default are for the sake of writes, and are left out while there are none.
+/// A longer one is the operator's wish.
+const OPTIONAL_PAUSE_MAX: Duration = Duration::from_millis(10);
 
 /// Rows of the step with this number, from 0, and the pause behind it.
 fn step(number: usize, batch_rows: usize, batch_pause: Duration) -> (usize, Duration) {
@@ -105,7 +109,11 @@ impl StoreActor {
         let (_, pause) = self.step_at_hand();
         self.compact_steps =
             if progress == CompactProgress::More { self.compact_steps + 1 } else { 0 };
+        let is_idle = begin >= self.applied_at + FOREGROUND_WINDOW;
         match progress {
+            CompactProgress::More if is_idle && self.pace.compact_pause <= OPTIONAL_PAUSE_MAX => {
+                ctx.notify(Compaction::Step);
+            }
             CompactProgress::More => {
                 ctx.notify_later(Compaction::Step, pause);
             }

@@ -107,6 +107,7 @@ pub struct StoreActor {
     timings: Timings,
     /// Those that the compaction at hand has taken.
     compact_steps: usize,
+    applied_at: std::time::Instant,
     /// Since when a compaction has waited for the saved index.
     index_awaited_since: Option<std::time::Instant>,
     snapshots: SnapshotParts,
@@ -131,6 +132,7 @@ impl StoreActor {
             verification: donor.map(|donor| Verification::new(donor, pace.clock.now())),
             shared: links.state.reader(),
             store: StoreState::new(state, links),
+            applied_at: pace.clock.now(),
             shutdown,
             pace,
             tree_watchers: TreeWatchers::default(),
@@ -171,6 +173,7 @@ impl StoreActor {
             timings.applied(ended.duration_since(begun), done, pace.slow_apply);
             begun = ended;
         });
+        self.applied_at = begun;
         self.count_tree();
         self.tell_tree_watchers();
         self.run_effects(effects.unwrap_or_else(|error| rt::fatal(&error)), ctx);

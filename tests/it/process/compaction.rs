@@ -104,6 +104,15 @@ async fn a_physical_compaction_may_take_longer_than_a_request() {
     assert_eq!(rows, PUTS_PER_TXN, "all but what lives, and one tombstone, are gone");
 }
 
+#[tokio::test]
+async fn compaction_does_not_pause_while_nobody_writes() {
+    let member = single_with(&["--experimental-compaction-batch-limit=2"], "").await;
+    let revision = fill(&member).await;
+    let (begun, pauses) = (Instant::now(), Duration::from_millis(10) * (ROWS / 2) as u32);
+    member.compact(revision).await;
+    assert!(begun.elapsed() < pauses, "{:?}", begun.elapsed());
+}
+
 /// Stops a member; the keys of all rows of its store.
 async fn rows(member: &mut Member) -> Vec<Vec<u8>> {
     member.stop().await;
