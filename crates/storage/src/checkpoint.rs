@@ -31,6 +31,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 /// etcd removes files whose names begin so when it starts.
 const TEMPORARY: &str = "db.tmp.rusd";
@@ -64,7 +65,7 @@ pub enum CheckpointError {
 
 type Result<T> = std::result::Result<T, CheckpointError>;
 
-/// Called after each bytes that were written and synced; says whether to go on.
+/// Called after each part that was written; says whether to go on.
 pub type Pace<'a> = &'a mut dyn FnMut() -> bool;
 
 /// Whether the file stays the one it is.
@@ -109,6 +110,8 @@ pub struct Checkpoint {
     retired: Vec<Retired>,
     /// Replaced files that are still valid, and so must stay locked.
     superseded: Vec<Arc<File>>,
+    /// Set by the [`Pace`] while no client writes. A replacement then syncs less often.
+    pub(crate) is_log_idle: Arc<AtomicBool>,
 }
 
 /// A state that is on the disk and that no meta page names yet.
@@ -145,6 +148,7 @@ impl Checkpoint {
             current: None,
             retired: Vec::new(),
             superseded: Vec::new(),
+            is_log_idle: Arc::default(),
         }
     }
 
@@ -211,7 +215,7 @@ impl Checkpoint {
         let is_relief = self.current.is_none() || expected > 0 && self.bytes() >= 2 * expected;
         let margins = if is_relief { 0 } else { space::TEMPORARY_FILE_MARGINS };
         let (index, limits) = (view.consistent_index(), (expected, margins));
-        let replacement = Replacement::write(&self.dir, view, self.next_txid(), limits, pace)?;
+        let replacement = Replacement::write(self, view, limits, pace)?;
         Ok(Prepared { index, bytes: replacement.plan.file_bytes(), tree: Tree::Other(replacement) })
     }
 

@@ -1,6 +1,6 @@
 //! A whole new database file, written under a temporary name.
 
-use super::{CheckpointError, Pace, Result, TEMPORARY};
+use super::{Checkpoint, CheckpointError, Pace, Result, TEMPORARY};
 use crate::datadir::flock;
 use crate::engine::View;
 use crate::{files, image, ownership, space};
@@ -9,12 +9,15 @@ use rusd_bbolt::{FIRST_PAGE, PAGE_BYTES, Plan};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Bytes that are written before they are synced: a sync of the log that comes meanwhile waits for
 /// no more than these.
 const CHUNK_BYTES: usize = 128 * 1024;
+/// The same while no client writes. The first write that comes may wait for these.
+const IDLE_SYNC_BYTES: u64 = 16 * 1024 * 1024;
 
 /// A complete, synced and locked file. It is removed with this value unless it has been renamed.
 #[derive(Debug)]
@@ -35,16 +38,16 @@ impl Drop for TemporaryName {
 }
 
 impl Replacement {
-    /// Writes the rows of `view` to a file in `dir`. Fails with ENOSPC before the first write if
+    /// Writes the rows of `view` to a file beside that of `of`. Fails with ENOSPC at once if
     /// `expected` bytes do not fit, and later as soon as the disk has fewer than `margins` left
     /// (`storage/space.rs`).
     pub(super) fn write(
-        dir: &Path,
+        of: &Checkpoint,
         view: View,
-        txid: u64,
         (expected, margins): (u64, u64),
         pace: Pace<'_>,
     ) -> Result<Replacement> {
+        let (dir, txid) = (&of.dir, of.next_txid());
         let path = dir.join(TEMPORARY);
         let io = |source| CheckpointError::Io { path: path.clone(), source };
         let require_space = |bytes: u64| match space::has_room(dir, bytes, margins) {
@@ -60,12 +63,16 @@ impl Replacement {
         flock(&file, &path).map_err(io::Error::other).map_err(io)?;
 
         let (mut at, mut stopped) = (FIRST_PAGE * PAGE_BYTES as u64, false);
+        let mut synced = at;
         let mut sink = |bytes: &[u8]| -> io::Result<()> {
             failpoint::io(failpoint::CHECKPOINT_WRITE)?;
             require_space(bytes.len() as u64)?;
             file.write_all_at(bytes, at)?;
-            file.sync_data()?;
             at += bytes.len() as u64;
+            if !of.is_log_idle.load(Ordering::Relaxed) || at - synced >= IDLE_SYNC_BYTES {
+                file.sync_data()?;
+                synced = at;
+            }
             stopped = !pace();
             if stopped { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
         };

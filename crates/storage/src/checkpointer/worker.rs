@@ -12,6 +12,7 @@ use crate::wal::Released;
 use bytes::Bytes;
 use rusd_base::clock::Clock;
 use rusd_base::limits::CHECKPOINT_LAG_BYTES;
+use rusd_base::pacer::FOREGROUND_WINDOW;
 use rusd_base::pinned_path;
 use rusd_mvcc::Reader;
 use rusd_mvcc::backend::{Backend as _, BackendError};
@@ -373,17 +374,24 @@ impl Worker {
         if is_optional { Ok(()) } else { result }
     }
 
-    /// What is asked after each part that was written and synced: it rests, unless nobody writes,
-    /// and says whether to go on.
+    /// What is asked after each part that was written: it rests, unless no client has written
+    /// lately, and says whether to go on.
     fn pace(&self) -> impl FnMut() -> bool + use<> {
         let (inbox, host, clock) = (self.inbox.clone(), self.host.clone(), self.clock.clone());
         let (log_bytes_before, mut part_begun) = (host.status().log_bytes, clock.now());
+        let (is_log_idle, mut seen) = (self.store.checkpoint.is_log_idle.clone(), 0);
+        let mut idle_from = part_begun;
         move || {
-            let HostStatus { log_bytes, lag_bytes, .. } = host.status();
+            let (HostStatus { log_bytes, lag_bytes, .. }, now) = (host.status(), clock.now());
             let logged = log_bytes.saturating_sub(log_bytes_before);
-            if (1..PART_RESTS_LOG_BYTES_MAX).contains(&logged) && lag_bytes < CHECKPOINT_LAG_BYTES {
-                let took = clock.now().duration_since(part_begun);
-                std::thread::sleep((took * PART_REST_FACTOR).min(PART_REST_MAX));
+            if std::mem::replace(&mut seen, logged) != logged {
+                idle_from = now + FOREGROUND_WINDOW;
+            }
+            is_log_idle.store(now >= idle_from, Ordering::Relaxed);
+            let is_pressed =
+                logged >= PART_RESTS_LOG_BYTES_MAX || lag_bytes >= CHECKPOINT_LAG_BYTES;
+            if now < idle_from && !is_pressed {
+                std::thread::sleep(((now - part_begun) * PART_REST_FACTOR).min(PART_REST_MAX));
             }
             part_begun = clock.now();
             !inbox.is_interrupted()
