@@ -108,6 +108,8 @@ pub struct Driver<A: Archive> {
     /// Counts the read indexes that peers have asked this member for as the leader.
     peer_reads: u64,
     probes: Probes,
+    /// The commit index in the newest append. Raft's own stops at the last entry received.
+    leader_commit: u64,
 }
 
 impl<A: Archive> Driver<A> {
@@ -144,6 +146,7 @@ impl<A: Archive> Driver<A> {
             early_ticks: 0,
             peer_reads: 0,
             probes: Probes::default(),
+            leader_commit: 0,
         })
     }
 
@@ -290,6 +293,9 @@ impl<A: Archive> Driver<A> {
             self.number_read(&mut message);
         }
         self.fit_window(message.from);
+        if message.get_msg_type() == MessageType::MsgAppend && message.term >= standing.term {
+            self.leader_commit = message.commit;
+        }
         let is_empty_append = message.get_msg_type() == MessageType::MsgAppend
             && message.entries.is_empty()
             && (message.term, message.from) == (standing.term, standing.leader.0);
@@ -407,7 +413,7 @@ impl<A: Archive> Driver<A> {
     /// quicker, and can elect one of them without its vote.
     pub(super) fn is_outrun(&self) -> bool {
         let log = &self.raw.raft.raft_log;
-        log.committed > log.persisted
+        log.committed.max(self.leader_commit) > log.persisted
     }
 
     /// The voter that a leader's own troubles should make the leader: one that it has heard of

@@ -549,3 +549,22 @@ fn lost_probe_is_repeated_within_one_heartbeat() {
     nodes[0].tick();
     assert_eq!(settle(&mut nodes)[2].len(), 2);
 }
+
+#[test]
+fn follower_whose_disk_hangs_during_a_probe_learns_that_it_is_outrun() {
+    let mut nodes: Vec<_> = (1..=3).map(|id| node(id, 3)).collect();
+    nodes[0].campaign().unwrap();
+    let mut disks = [false, false, true].map(|stalls| Outside { stalls, ..Outside::default() });
+    for _ in 0..20 {
+        for at in 0..3 {
+            run(&mut nodes[at], &mut disks[at]);
+            deliver(&mut nodes, std::mem::take(&mut disks[at].mail));
+        }
+        if nodes[0].standing().is_leader {
+            nodes[0].propose(vec!["a".into()]).unwrap();
+            nodes[0].tick();
+        }
+    }
+    assert!(nodes[0].is_probing(3) && nodes[0].standing().committed > 10);
+    assert!(nodes[2].is_outrun() && !nodes[1].is_outrun());
+}
