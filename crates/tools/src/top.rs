@@ -11,6 +11,7 @@ mod monitor;
 mod rates;
 mod report;
 mod screen;
+mod shorten;
 mod table;
 mod views;
 

@@ -3,6 +3,7 @@
 
 use super::member::MemberStatus;
 use super::rates::SortKey;
+use super::shorten::shorten;
 use super::table::{Cell, Table};
 use super::views::View;
 use ratatui::Frame;
@@ -94,8 +95,9 @@ impl ScreenState {
         let height = usize::from(body.height.saturating_sub(1)).max(1);
         let first = self.selected / height * height;
         let mut lines = vec![Line::from(table.line(&table.titles, &widths, " ")).bold()];
-        for (index, row) in table.rows.iter().enumerate().skip(first).take(height) {
-            let line = Line::from(row_text(table, row, &widths));
+        let page = &table.rows[first..table.rows.len().min(first + height)];
+        for (index, row) in (first..).zip(page) {
+            let line = Line::from(row_text(table, page, row, &widths));
             lines.push(if index == self.selected { line.reversed() } else { line });
         }
         frame.render_widget(Paragraph::new(lines), body);
@@ -126,7 +128,7 @@ fn draw_members(frame: &mut Frame<'_>, area: Rect, members: &[MemberStatus], sor
     let mut lines = vec![Line::from(table.line(&table.titles, &widths, " ")).bold()];
     for (member, row) in shown.iter().zip(&table.rows) {
         let style = if has_problem(member) { Style::new().red().bold() } else { Style::new() };
-        lines.push(Line::styled(row_text(&table, row, &widths), style));
+        lines.push(Line::styled(row_text(&table, &table.rows, row, &widths), style));
     }
     if members.len() > shown.len() {
         lines.push(Line::from(format!("({} more)", members.len() - shown.len())).dim());
@@ -156,18 +158,13 @@ fn fit_columns(table: &Table, space: usize) -> Vec<usize> {
     widths
 }
 
-fn row_text(table: &Table, row: &[Cell], widths: &[usize]) -> String {
-    let texts = row.iter().zip(widths).map(|(cell, width)| shorten(cell.text(), *width));
+/// The line of `row`, which is one of the visible rows in `page`.
+fn row_text(table: &Table, page: &[Vec<Cell>], row: &[Cell], widths: &[usize]) -> String {
+    let texts = row.iter().zip(widths).enumerate().map(|(column, (cell, width))| {
+        let others = Vec::from_iter(page.iter().map(|row| row[column].text()));
+        shorten(cell.text(), &others, *width)
+    });
     table.line(&Vec::from_iter(texts), widths, " ")
-}
-
-/// Cuts the middle out of ASCII `text`, since keys tend to differ at both ends.
-fn shorten(text: &str, width: usize) -> String {
-    if text.len() <= width {
-        return text.to_owned();
-    }
-    let kept = width.saturating_sub(1);
-    format!("{}~{}", &text[..kept / 2], &text[text.len() - kept.div_ceil(2)..])
 }
 
 #[cfg(test)]
@@ -192,6 +189,21 @@ mod tests {
         let screen = drawn(&mut state, &members, (80, 24));
         assert!(screen.contains(&format!("PREFIX {}", name(30))), "{screen}");
         assert!(screen.contains("8:members") && screen.contains("(25 more)"), "{screen}");
+    }
+
+    #[test]
+    fn keys_that_differ_in_the_middle_still_differ_at_80_columns() {
+        let key = |number| {
+            format!(
+                "/registry/leases/kube-node-lease/ip-10-0-{number}-17.eu-central-1.compute.internal"
+            )
+        };
+        let members = [11, 22, 33].map(|number| member(&key(number), 5));
+        let screen = drawn(&mut ScreenState::new(View::Keys, SortKey::Calls), &members, (80, 24));
+        let rows = screen.as_bytes().chunks(80).map(String::from_utf8_lossy);
+        let keys = rows.filter(|row| row.starts_with('/'));
+        let keys = keys.map(|row| row.split(' ').next().unwrap().to_owned());
+        assert!(std::collections::BTreeSet::from_iter(keys).len() >= 3, "{screen}");
     }
 
     #[test]
