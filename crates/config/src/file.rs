@@ -173,6 +173,10 @@ fn set(values: &mut Values, flag: &'static Flag, found: &Value) -> Result<(), Co
         (Kind::UniqueTexts, Value::List(items)) if is_list(flag) => {
             return set_list(values, flag, items);
         }
+        // etcd rejects a string for its own lists. This one is rusd's.
+        (Kind::Texts, Value::Text(text)) if flag.name == "audit-log-exclude-prefixes" => {
+            Some(text.clone())
+        }
         (Kind::Bool | Kind::Texts, _) => None,
         (Kind::UniqueTexts, _) if is_list(flag) => None,
         (_, Value::Text(text)) => Some(text.clone()),

@@ -448,7 +448,7 @@ pub const FLAGS: &[Flag] = &[
     f(UNSAFE, "force-new-cluster", Bool, "false", W, "Make a cluster of one member out of this member's data."),
     f(UNSAFE, "unsafe-no-fsync", Bool, "false", W, "Do not wait for the disk; a crash loses data."),
 
-    f(BEYOND, "audit-log", Text, "", W, "File that gets a JSON line for each write, administrative call and denied call."),
+    f(BEYOND, "audit-log", Text, "", W, "File, or stdout or stderr, that gets a JSON line for each write, administrative call and denied call."),
     f(BEYOND, "audit-log-exclude-prefixes", Texts, "", W, "Key prefixes to leave out of the audit log. Denied calls are still logged."),
     f(BEYOND, "audit-log-reads", Bool, "false", W, "Include reads and new watchers in the audit log."),
     f(BEYOND, "audit-log-rotation-config-json", Text, "{\"maxsize\": 100, \"maxage\": 0, \"maxbackups\": 0, \"localtime\": false, \"compress\": false}", W, "Rotation of the audit log, as in --log-rotation-config-json."),

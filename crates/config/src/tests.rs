@@ -378,6 +378,17 @@ fn cli_environment() {
 }
 
 #[test]
+fn excluded_prefixes_are_a_list_or_one_string_with_any_spaces() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for prefixes in ["[/a/, /b c/]", "/a/,/b c/", "'/a/ , /b c/, '"] {
+        let text = format!("audit-log: x\naudit-log-exclude-prefixes: {prefixes}");
+        std::fs::write(&file, text).unwrap();
+        let config = serve(&["--config-file", file.path().to_str().unwrap()]);
+        assert_eq!(config.audit_log.unwrap().excluded_prefixes, ["/a/", "/b c/"], "{prefixes}");
+    }
+}
+
+#[test]
 fn cli_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("c.yml");

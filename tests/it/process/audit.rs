@@ -168,7 +168,7 @@ async fn audit_log_has_denied_and_administrative_calls_without_secrets() {
 #[tokio::test]
 async fn audit_log_includes_reads_and_excludes_prefixes() {
     let file = AuditFile::new();
-    let flags = ["--audit-log-reads", "--audit-log-exclude-prefixes=events/,ready"];
+    let flags = ["--audit-log-reads", "--audit-log-exclude-prefixes=ready, events/"];
     let mut member = file.member(&flags, "").await;
     member.kv().put(put("events/1")).await.unwrap();
     member.kv().delete_range(delete("events/", "events0")).await.unwrap();
@@ -240,6 +240,34 @@ async fn audit_log_rotates_between_lines() {
         lines += text.lines().filter(|line| serde_json::from_str::<Value>(line).is_ok()).count();
     }
     assert_eq!(lines, 25);
+}
+
+#[tokio::test]
+async fn logs_follow_their_paths_when_the_files_are_moved_or_removed() {
+    for rotates in [false, true] {
+        let file = AuditFile::new();
+        let server_log = file.0.path().join("server.log");
+        let output = format!("--log-outputs={}", server_log.display());
+        let rotation = format!("--enable-log-rotation={rotates}");
+        let mut member = file.member(&[&output, &rotation], "").await;
+        std::fs::rename(file.path(), file.0.path().join("audit.log.1")).unwrap();
+        std::fs::write(file.path(), "").unwrap();
+        std::fs::remove_file(&server_log).unwrap();
+        member.kv().put(put("after")).await.unwrap();
+        member.stop().await;
+        assert!(file.text().contains(r#""key":"after""#));
+        assert!(std::fs::read_to_string(server_log).unwrap().contains("received signal"));
+    }
+}
+
+#[tokio::test]
+async fn audit_log_goes_to_a_standard_stream_by_its_usual_names() {
+    for name in ["stdout", "-", "stderr", "/dev/stdout"] {
+        let mut member = single_with(&[&format!("--audit-log={name}")], "").await;
+        member.kv().put(put("audited")).await.unwrap();
+        member.stop().await;
+        assert!(member.log().contains(r#""key":"audited""#), "{name}");
+    }
 }
 
 #[tokio::test]

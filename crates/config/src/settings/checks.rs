@@ -62,8 +62,9 @@ pub(super) fn log_config(v: &Values) -> Result<LogConfig, ConfigError> {
 pub(super) fn audit_config(v: &Values) -> Result<Option<AuditConfig>, ConfigError> {
     let path = v.text("audit-log").to_owned();
     let includes_reads = v.bool("audit-log-reads");
-    let mut excluded_prefixes = v.list("audit-log-exclude-prefixes");
-    excluded_prefixes.retain(|prefix| !prefix.is_empty());
+    let prefixes = v.list("audit-log-exclude-prefixes");
+    let prefixes = prefixes.iter().map(|prefix| prefix.trim()).filter(|prefix| !prefix.is_empty());
+    let excluded_prefixes = prefixes.map(String::from).collect();
     let rotation = serde_json::from_str(v.text("audit-log-rotation-config-json"))
         .map_err(|why| format!("invalid --audit-log-rotation-config-json: {why}"))?;
     let config = AuditConfig { path, includes_reads, excluded_prefixes, rotation };

@@ -7,6 +7,7 @@ mod event;
 pub mod known;
 mod level;
 mod line;
+mod log_file;
 mod rotated_files;
 mod sampler;
 mod sink;
@@ -17,6 +18,7 @@ mod writer;
 pub use deferred_line::Note;
 pub use event::Json;
 pub use level::Level;
+pub(crate) use log_file::LogFile;
 pub(crate) use sink::RotatingFile;
 pub use sink::Rotation;
 

@@ -1,12 +1,12 @@
 //! Where lines go: the standard streams, files, and files that are renamed when they are large.
 
+use super::log_file::LogFile;
 use super::rotated_files::Old;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use serde::Deserialize;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::SyncSender;
 
@@ -38,7 +38,7 @@ impl Default for Rotation {
 pub(super) enum Sink {
     Stderr,
     Stdout,
-    File(File),
+    File(Mutex<LogFile>),
     Rotating(Mutex<RotatingFile>),
 }
 
@@ -51,7 +51,7 @@ impl Sink {
                 let mut out = io::stdout().lock();
                 out.write_all(line).and_then(|()| out.flush())
             }
-            Sink::File(file) => (&*file).write_all(line),
+            Sink::File(file) => file.lock().current().and_then(|(file, _)| file.write_all(line)),
             Sink::Rotating(file) => file.lock().write(line),
         };
     }
@@ -60,21 +60,13 @@ impl Sink {
 pub(super) fn open(path: &str, rotation: Option<&Rotation>) -> io::Result<Sink> {
     Ok(match rotation {
         Some(rotation) => Sink::Rotating(Mutex::new(RotatingFile::open(path, rotation.clone())?)),
-        None => Sink::File(append(Path::new(path), LOG_FILE_MODE)?),
+        None => Sink::File(Mutex::new(LogFile::open(Path::new(path), LOG_FILE_MODE)?)),
     })
-}
-
-fn append(path: &Path, mode: u32) -> io::Result<File> {
-    OpenOptions::new().append(true).create(true).mode(mode).open(path)
 }
 
 /// A log file that is renamed when it has grown too large.
 pub(crate) struct RotatingFile {
-    path: PathBuf,
-    /// Permissions of each new file.
-    mode: u32,
-    file: File,
-    size: u64,
+    file: LogFile,
     size_max: u64,
     old: Old,
     /// Has old files seen to.
@@ -91,8 +83,7 @@ impl RotatingFile {
         if let Some(dir) = path.parent() {
             std::fs::create_dir_all(dir)?;
         }
-        let file = append(&path, mode)?;
-        let size = file.metadata()?.len();
+        let file = LogFile::open(&path, mode)?;
         let megabytes = match rotation.maxsize {
             0 => Rotation::default().maxsize,
             size => size,
@@ -100,7 +91,7 @@ impl RotatingFile {
         let old = Old::of(&path, rotation);
         let keeper = old.clone().keep()?;
         let size_max = megabytes.saturating_mul(1 << 20);
-        let file = RotatingFile { path, mode, file, size, size_max, old, keeper };
+        let file = RotatingFile { file, size_max, old, keeper };
         file.see_to_old();
         Ok(file)
     }
@@ -115,23 +106,18 @@ impl RotatingFile {
         line: &[u8],
         write: fn(&mut File, &[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
-        if self.size > 0 && self.size + line.len() as u64 > self.size_max {
-            self.rotate()?;
+        let (file, size) = self.file.current()?;
+        if size == 0 || size + line.len() as u64 <= self.size_max {
+            return write(file, line);
         }
-        write(&mut self.file, line)?;
-        self.size += line.len() as u64;
-        Ok(())
-    }
-
-    fn rotate(&mut self) -> io::Result<()> {
-        // The file is missing if it was removed, or if the last rotation could not create it.
-        match std::fs::rename(&self.path, self.old.path(Timestamp::now())) {
+        // The file is missing if it was moved, and no new one could be created.
+        match std::fs::rename(self.file.path(), self.old.path(Timestamp::now())) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => self.file = append(&self.path, self.mode)?,
+            _ => {}
         }
-        self.size = 0;
+        let written = self.file.current().and_then(|(file, _)| write(file, line));
         self.see_to_old();
-        Ok(())
+        written
     }
 
     fn see_to_old(&self) {

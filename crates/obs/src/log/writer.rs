@@ -136,8 +136,8 @@ mod tests {
     /// An outlet into a pipe, and its other end.
     fn piped() -> (Outlet, std::io::PipeReader) {
         let (reader, writer) = std::io::pipe().unwrap();
-        let file = std::fs::File::from(std::os::fd::OwnedFd::from(writer));
-        (Outlet::new(Sink::File(file)), reader)
+        let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&writer));
+        (Outlet::new(super::super::sink::open(&path, None).unwrap()), reader)
     }
 
     #[test]
