@@ -3,10 +3,13 @@
 use crate::contents::Contents;
 use crate::index::Keys;
 use crate::range_cursor::pieces_memory;
+use crate::rank::candidates_max;
 use crate::row::kv_len;
-use crate::select::{Plan, READ_BYTES_MAX, WHOLE_BYTES_MAX, within};
+use crate::select::{Method, Plan, READ_BYTES_MAX, WHOLE_BYTES_MAX, within};
 use crate::versions::PACKED_BYTES;
 use rusd_pb::etcdserverpb as rpc;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 
 /// Bytes that a row costs beside its own: in the index walk, and in a response being sorted.
 pub const ROW_OVERHEAD_BYTES: u64 = 96;
@@ -44,6 +47,29 @@ pub enum RangeDelivery {
     Streamed { chunk_bytes: u64 },
 }
 
+/// The sum of the largest `count` row sizes. It bounds a response whose rows are not known yet.
+struct LargestRows {
+    count: usize,
+    sizes: BinaryHeap<Reverse<u64>>,
+    bytes: u64,
+}
+
+impl LargestRows {
+    fn new(count: usize) -> LargestRows {
+        LargestRows { count, sizes: BinaryHeap::new(), bytes: 0 }
+    }
+
+    fn add(&mut self, bytes: u64) {
+        self.bytes += bytes;
+        if self.count != usize::MAX {
+            self.sizes.push(Reverse(bytes));
+        }
+        if self.sizes.len() > self.count {
+            self.bytes -= self.sizes.pop().map_or(0, |Reverse(smallest)| smallest);
+        }
+    }
+}
+
 impl Contents {
     /// See [`Reader::estimate`](crate::Reader::estimate).
     pub(super) fn estimate(
@@ -56,8 +82,16 @@ impl Contents {
         let at = if request.revision > 0 { request.revision } else { current };
         let plan = Plan::of(request);
         let (min, max) = (request.min_mod_revision, request.max_mod_revision);
-        let (mut keys, mut rows) = (0, 0);
-        let (mut stored_bytes, mut returned_bytes, mut row_bytes_max) = (0, 0, 0);
+        let (rows_held_max, references_max) = match plan.method {
+            Method::KeyOrder => (usize::MAX, usize::MAX),
+            Method::Ranked(_) => (plan.limit, candidates_max(plan.limit)),
+            Method::ByValue => (candidates_max(plan.limit), candidates_max(plan.limit)),
+        };
+        let (mut stored, mut returned) =
+            (LargestRows::new(rows_held_max), LargestRows::new(rows_held_max));
+        let (mut keys, mut considered, mut rows, mut row_bytes_max) = (0, 0, 0, 0);
+        // The rows that are read to find their place in the order.
+        let (mut unranked, mut unranked_bytes) = (0, 0);
         self.index.visit(Keys::new(&request.key, &request.range_end), |entry| {
             keys += 1;
             if request.count_only {
@@ -65,32 +99,58 @@ impl Contents {
             }
             let found = entry.record.find(at).filter(|found| !found.tombstone);
             if let Some(found) = found.filter(|found| within(found.revision.main, min, max)) {
+                considered += 1;
                 let bytes = kv_len(found.bytes);
-                let without_value = entry.key_len() as u64 + ROW_FIELDS_BYTES;
-                rows += 1;
-                stored_bytes += bytes;
-                returned_bytes += if plan.drops_values { bytes.min(without_value) } else { bytes };
-                row_bytes_max = row_bytes_max.max(bytes);
+                let is_accepted = match plan.method {
+                    Method::KeyOrder => Some(true),
+                    Method::Ranked(criteria) => {
+                        criteria.counters(entry.record, found).map(|it| criteria.accepts(it))
+                    }
+                    Method::ByValue => None,
+                };
+                if is_accepted.is_none() {
+                    (unranked, unranked_bytes) = (unranked + 1, unranked_bytes + bytes);
+                }
+                if is_accepted != Some(false) {
+                    let without_value = entry.key_len() as u64 + ROW_FIELDS_BYTES;
+                    rows += 1;
+                    stored.add(bytes);
+                    returned.add(if plan.drops_values { bytes.min(without_value) } else { bytes });
+                    row_bytes_max = row_bytes_max.max(bytes);
+                }
             }
-            rows < plan.rows_max as u64 && keys <= keys_max
+            considered < plan.rows_max && keys <= keys_max
         });
         if keys > keys_max {
             return None;
         }
-        let walked_bytes = keys * ROW_OVERHEAD_BYTES;
+        let (stored_bytes, returned_bytes) = (stored.bytes, returned.bytes);
+        let references = rows.min(references_max as u64);
+        let scanned_bytes = keys * ROW_OVERHEAD_BYTES + unranked_bytes;
+        // Each has a packed version and a position, and they are read a batch at a time.
+        let ranking_bytes = unranked * 2 * PACKED_BYTES + unranked_bytes.min(READ_BYTES_MAX);
         Some(match delivery {
             RangeDelivery::Streamed { chunk_bytes }
                 if plan.is_plain && stored_bytes > WHOLE_BYTES_MAX =>
             {
                 let chunks = pieces_memory(chunk_bytes.max(row_bytes_max)).min(2 * stored_bytes);
-                let memory_bytes = rows * PACKED_BYTES + chunks;
-                ReadCost { keys, scanned_bytes: walked_bytes, memory_bytes }
+                let reference_bytes = match plan.method {
+                    Method::KeyOrder => PACKED_BYTES,
+                    Method::Ranked(_) | Method::ByValue => ROW_OVERHEAD_BYTES,
+                };
+                let memory_bytes = references * reference_bytes + ranking_bytes + chunks;
+                ReadCost { keys, scanned_bytes, memory_bytes }
             }
             _ => {
                 // Values that are dropped are in memory for one batch.
                 let dropped = (stored_bytes - returned_bytes).min(READ_BYTES_MAX);
-                let memory_bytes = rows * ROW_OVERHEAD_BYTES + returned_bytes + dropped;
-                ReadCost { keys, scanned_bytes: walked_bytes + stored_bytes, memory_bytes }
+                let memory_bytes =
+                    references * ROW_OVERHEAD_BYTES + ranking_bytes + returned_bytes + dropped;
+                let read_bytes = match plan.method {
+                    Method::KeyOrder | Method::Ranked(_) => stored_bytes,
+                    Method::ByValue => 0,
+                };
+                ReadCost { keys, scanned_bytes: scanned_bytes + read_bytes, memory_bytes }
             }
         })
     }

@@ -153,6 +153,8 @@ mod tests {
             all.clone(),
             rpc::RangeRequest { revision: old, ..all.clone() },
             rpc::RangeRequest { revision: old, limit: 1_500, ..all.clone() },
+            rpc::RangeRequest { sort_order: 2, sort_target: 3, ..all.clone() },
+            rpc::RangeRequest { revision: old, sort_order: 1, sort_target: 1, ..all.clone() },
         ] {
             let whole = bed.store.reader().range(&request).unwrap();
             let Listed::Long(listing) = list(&bed, &request) else { panic!("a long answer") };
@@ -188,10 +190,10 @@ mod tests {
         assert!(matches!(list(&bed, &all), Listed::Long(_)));
         for request in [
             rpc::RangeRequest { limit: 400, ..all.clone() },
-            rpc::RangeRequest { sort_order: 2, ..all.clone() },
+            rpc::RangeRequest { sort_order: 2, sort_target: 4, ..all.clone() },
             rpc::RangeRequest { keys_only: true, ..all.clone() },
             rpc::RangeRequest { count_only: true, ..all.clone() },
-            rpc::RangeRequest { max_create_revision: 900, ..all },
+            rpc::RangeRequest { max_create_revision: 400, ..all },
         ] {
             let Listed::Whole(answer) = list(&bed, &request) else { panic!("{request:?}") };
             assert_eq!(answer, bed.store.reader().range(&request).unwrap());

@@ -132,6 +132,12 @@ impl Reader {
     /// filters by revision do not count.
     pub fn chunks(&self, request: &rpc::RangeRequest) -> Result<Chunks> {
         self.end_tally(Tally { ranges: 1, ..Tally::default() });
+        self.chunks_of_txn(request)
+    }
+
+    /// [`Reader::chunks`] without counting it.
+    #[doc(hidden)]
+    pub fn chunks_of_txn(&self, request: &rpc::RangeRequest) -> Result<Chunks> {
         self.read(request, |shared, current| Chunks::begin(&self.slot, shared, request, current))
     }
 

@@ -4,6 +4,7 @@ use crate::backend::BackendError;
 use crate::contents::Contents;
 use crate::fetch::changed;
 use crate::index::Keys;
+use crate::rank::{Criteria, Ranking, candidates_max};
 use crate::row::{Change, Row, key_only};
 use crate::versions::Versions;
 use bytes::Bytes;
@@ -38,7 +39,7 @@ impl From<ReadError> for Error {
 /// Bytes of rows above which an answer is not made as a whole, if that can be.
 pub const WHOLE_BYTES_MAX: u64 = 256 * 1024;
 /// Rows of a long answer that are read at a time, if it is made as a whole.
-const READ_AT_A_TIME: usize = 1024;
+pub(super) const READ_AT_A_TIME: usize = 1024;
 /// Their bytes, unless a single row has more.
 pub(super) const READ_BYTES_MAX: u64 = 1024 * 1024;
 /// Bytes that most keys do not have.
@@ -56,12 +57,24 @@ pub(super) struct Selected {
     pub(super) is_plain: bool,
 }
 
+/// How a range gets its order, its filter by create revision and its limit.
+#[derive(Clone, Copy)]
+pub(super) enum Method {
+    /// The index has the order, and the walk ends at the limit.
+    KeyOrder,
+    /// The versions are ranked before their rows are read.
+    Ranked(Criteria),
+    /// The rows are read, and sorted by their values.
+    ByValue,
+}
+
 /// The work that follows from the options of a range, whatever the store holds.
 pub(super) struct Plan {
-    /// Rows that have to be read.
+    pub(super) method: Method,
+    /// Rows that have to be considered.
     pub(super) rows_max: usize,
-    /// The limit applies in the order of the index: nothing is sorted or filtered by content.
-    is_cut: bool,
+    /// Rows of the response at most.
+    pub(super) limit: usize,
     /// The rows are sent as they are read.
     pub(super) is_plain: bool,
     /// Values are dropped as soon as they are read.
@@ -71,21 +84,27 @@ pub(super) struct Plan {
 impl Plan {
     pub(super) fn of(request: &rpc::RangeRequest) -> Plan {
         let (by_mod, by_create) = filters(request);
-        let order = order(request);
-        let is_cut = order == SortOrder::None && !by_create;
-        // As in etcd, the target alone does not lift the limit before sorting; the order does.
-        let limit = usize::try_from(request.limit).unwrap_or(0);
-        let rows_max = match limit {
-            _ if request.count_only => 0,
-            0 => usize::MAX,
-            _ if is_cut => limit,
-            _ if request.sort_order != 0 || by_mod || by_create => usize::MAX,
-            _ => limit + 1,
+        let is_sorted = order(request) != SortOrder::None;
+        let by_value = is_sorted && target(request) == SortTarget::Value;
+        let method = match is_sorted || by_create {
+            false => Method::KeyOrder,
+            true if by_value => Method::ByValue,
+            true => Method::Ranked(Criteria::of(request)),
         };
-        let by_value = order != SortOrder::None && target(request) == SortTarget::Value;
+        let limit = match usize::try_from(request.limit) {
+            Ok(0) | Err(_) => usize::MAX,
+            Ok(limit) => limit,
+        };
+        // As in etcd, the target alone does not lift the limit before sorting; the order does.
+        let rows_max = match method {
+            _ if request.count_only => 0,
+            Method::KeyOrder => limit,
+            _ if request.sort_order != 0 || by_mod || by_create => usize::MAX,
+            _ => limit.saturating_add(1),
+        };
         let (is_plain, drops_values) =
-            (is_cut && !request.keys_only, request.keys_only && !by_value);
-        Plan { rows_max, is_cut, is_plain, drops_values }
+            (!by_value && !request.keys_only, !by_value && request.keys_only);
+        Plan { method, rows_max, limit, is_plain, drops_values }
     }
 }
 
@@ -118,32 +137,45 @@ impl Contents {
         Ok(at)
     }
 
-    /// Finds the versions that a range is about.
+    /// Finds the versions of a response, in its order unless it is sorted by value.
     pub(super) fn select(
         &self,
         request: &rpc::RangeRequest,
         current: i64,
     ) -> Result<Selected, ReadError> {
         let at = self.revision_of(request, current)?;
-        let Plan { rows_max: most, is_cut, is_plain, .. } = Plan::of(request);
+        let Plan { method, rows_max, limit, is_plain, .. } = Plan::of(request);
         let keys = Keys::new(&request.key, &request.range_end);
         let (min, max) = (request.min_mod_revision, request.max_mod_revision);
         let mut versions = Versions::new(at);
-        let (mut seen, mut is_whole) = (0, most > 0);
+        let mut ranking = match method {
+            Method::Ranked(criteria) => Some(Ranking::new(criteria, limit, at)),
+            Method::KeyOrder | Method::ByValue => None,
+        };
+        let (mut seen, mut taken, mut is_whole) = (0, 0, rows_max > 0);
         if is_whole {
-            self.index.visit_at(keys, at, |found| {
+            self.index.visit(keys, |entry| {
+                let Some(found) = entry.record.find(at).filter(|found| !found.tombstone) else {
+                    return true;
+                };
                 seen += 1;
                 if within(found.revision.main, min, max) {
-                    is_whole = versions.len() < most;
-                    if is_whole {
-                        versions.push(found);
+                    is_whole = taken < rows_max;
+                    match &mut ranking {
+                        _ if !is_whole => {}
+                        Some(ranking) => ranking.push(taken, entry.record, found),
+                        None => versions.push(found),
                     }
+                    taken += 1;
                 }
                 is_whole
             });
         }
         let count = if is_whole { seen } else { self.index.count_at(keys, at) };
-        let more = is_cut && !request.count_only && !is_whole;
+        let (versions, more) = match ranking {
+            Some(ranking) => ranking.finish(self)?,
+            None => (versions, !request.count_only && !is_whole),
+        };
         Ok(Selected { versions, current, at, more, count: count as i64, is_plain })
     }
 
@@ -154,46 +186,33 @@ impl Contents {
         selected: Selected,
         changes: &[Change],
     ) -> Result<rpc::RangeResponse, BackendError> {
-        let Selected { mut versions, current, mut more, count, is_plain, .. } = selected;
+        let Selected { mut versions, current, more, count, is_plain, .. } = selected;
         let fresh = |revision| changed(changes, current, revision);
-        let len = versions.len();
-        if is_plain && versions.bytes() <= WHOLE_BYTES_MAX {
+        let response =
+            |kvs, more| rpc::RangeResponse { header: Some(header(current)), kvs, more, count };
+        let (len, bytes) = (versions.len(), versions.bytes());
+        if is_plain && bytes <= WHOLE_BYTES_MAX {
             let rows = self.rows(&*self.backend, &versions.take_all(), len, fresh)?;
-            return Ok(rpc::RangeResponse {
-                header: Some(header(current)),
-                kvs: rows,
-                more,
-                count,
-            });
+            return Ok(response(rows, more));
         }
-        let (min, max) = (request.min_create_revision, request.max_create_revision);
-        let by_create = filters(request).1;
-        let strips = Plan::of(request).drops_values;
-        let row_max = if strips { KEY_BYTES_USUAL } else { u32::MAX };
-        let bytes_max = versions.bytes().min(len as u64 * u64::from(row_max));
+        let batches = std::iter::from_fn(|| {
+            let batch = versions.take(READ_AT_A_TIME, READ_BYTES_MAX);
+            (!batch.is_empty()).then(|| self.rows(&*self.backend, &batch, len, fresh))
+        });
+        let plan = Plan::of(request);
+        if let Method::ByValue = plan.method {
+            let (rows, more) = sorted_by_value(batches, request, plan.limit)?;
+            return Ok(response(rows, more));
+        }
+        let row_max = if plan.drops_values { KEY_BYTES_USUAL } else { u32::MAX };
+        let bytes_max = bytes.min(len as u64 * u64::from(row_max));
         let mut copies = Copies::new(usize::try_from(bytes_max).unwrap_or_default());
-        while versions.len() > 0 {
-            let items = versions.take(READ_AT_A_TIME, READ_BYTES_MAX);
-            for row in self.rows(&*self.backend, &items, len, fresh)? {
-                if by_create && !within(Row::parse(&row)?.create_revision, min, max) {
-                    continue;
-                }
-                copies.push(&if strips { key_only(&row)? } else { row });
+        for batch in batches {
+            for row in batch? {
+                copies.push(&if plan.drops_values { key_only(&row)? } else { row });
             }
         }
-        let mut rows = copies.finish();
-        rows = sorted(rows, request)?;
-        let limit = usize::try_from(request.limit).unwrap_or(0);
-        if limit > 0 && rows.len() > limit {
-            rows.truncate(limit);
-            more = true;
-        }
-        if request.keys_only && !strips {
-            for row in &mut rows {
-                *row = key_only(row)?;
-            }
-        }
-        Ok(rpc::RangeResponse { header: Some(header(current)), kvs: rows, more, count })
+        Ok(response(copies.finish(), more))
     }
 }
 
@@ -243,7 +262,7 @@ fn filters(request: &rpc::RangeRequest) -> (bool, bool) {
 }
 
 /// An order that etcd does not know lifts the limit like any other, and sorts nothing.
-fn order(request: &rpc::RangeRequest) -> SortOrder {
+pub(super) fn order(request: &rpc::RangeRequest) -> SortOrder {
     match SortOrder::try_from(request.sort_order) {
         Ok(SortOrder::None) if target(request) != SortTarget::Key => SortOrder::Ascend,
         // That is the order of the index.
@@ -253,7 +272,7 @@ fn order(request: &rpc::RangeRequest) -> SortOrder {
     }
 }
 
-fn target(request: &rpc::RangeRequest) -> SortTarget {
+pub(super) fn target(request: &rpc::RangeRequest) -> SortTarget {
     SortTarget::try_from(request.sort_target).unwrap_or(SortTarget::Key)
 }
 
@@ -266,33 +285,38 @@ pub(super) fn within(revision: i64, min: i64, max: i64) -> bool {
     (min == 0 || revision >= min) && (max == 0 || revision <= max)
 }
 
-/// What a row is sorted by.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Place<'a> {
-    Number(i64),
-    Bytes(&'a [u8]),
-}
-
-fn sorted(rows: Vec<Bytes>, request: &rpc::RangeRequest) -> Result<Vec<Bytes>, BackendError> {
-    let (order, target) = (order(request), target(request));
-    if order == SortOrder::None {
-        return Ok(rows);
+/// Returns the first `limit` rows in the order of their values, and whether there are more. Holds
+/// one batch and [`candidates_max`] rows at a time. Equal values stay in key order.
+fn sorted_by_value(
+    batches: impl Iterator<Item = Result<Vec<Bytes>, BackendError>>,
+    request: &rpc::RangeRequest,
+    limit: usize,
+) -> Result<(Vec<Bytes>, bool), BackendError> {
+    let is_descending = order(request) == SortOrder::Descend;
+    let prune = |rows: &mut Vec<(Bytes, Bytes)>| {
+        rows.sort_by(|(a, _), (b, _)| if is_descending { b.cmp(a) } else { a.cmp(b) });
+        rows.truncate(limit);
+    };
+    let (min, max) = (request.min_create_revision, request.max_create_revision);
+    let (mut candidates, mut matches) = (Vec::new(), 0);
+    for batch in batches {
+        for row in batch? {
+            // The engine's row may be part of a page, which would stay with it.
+            let row = Bytes::copy_from_slice(&row);
+            let Row { create_revision, value, .. } = Row::parse(&row)?;
+            if within(create_revision, min, max) {
+                candidates.push((row.slice_ref(value), row.clone()));
+                matches += 1;
+            }
+            if candidates.len() >= candidates_max(limit) {
+                prune(&mut candidates);
+            }
+        }
     }
-    let mut places: Vec<(Place<'_>, usize)> = Vec::with_capacity(rows.len());
-    for (at, row) in rows.iter().enumerate() {
-        let row = Row::parse(row)?;
-        let place = match target {
-            SortTarget::Key => Place::Bytes(row.key),
-            SortTarget::Version => Place::Number(row.version),
-            SortTarget::Create => Place::Number(row.create_revision),
-            SortTarget::Mod => Place::Number(row.mod_revision),
-            SortTarget::Value => Place::Bytes(row.value),
-        };
-        places.push((place, at));
-    }
-    places.sort_by(|(a, _), (b, _)| {
-        let ascending = a.cmp(b);
-        if order == SortOrder::Descend { ascending.reverse() } else { ascending }
+    prune(&mut candidates);
+    let rows = candidates.into_iter().map(|(_, row)| match request.keys_only {
+        true => key_only(&row),
+        false => Ok(row),
     });
-    Ok(places.iter().map(|&(_, at)| rows[at].clone()).collect())
+    Ok((rows.collect::<Result<_, _>>()?, matches > limit))
 }

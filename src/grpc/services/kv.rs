@@ -84,7 +84,10 @@ impl rpc::kv_server::Kv for Service {
         // Chunks are to be as large as a request may be (etcd v3.7.4 `v3_server.go` rangeStream).
         let chunk_bytes = self.0.options.max_request_bytes as u64;
         let flow = client.flow(&identity, &request.key);
-        let delivery = RangeDelivery::Streamed { chunk_bytes };
+        let delivery = match validate::is_sorted(&request) {
+            true => RangeDelivery::Buffered,
+            false => RangeDelivery::Streamed { chunk_bytes },
+        };
         let mut cost = self.estimate(&flow, &request, range_cost(delivery)).await?;
         // Never small: even a short stream pins storage between its messages.
         cost.memory_bytes = cost.memory_bytes.max(CHUNK_BYTES + 1);

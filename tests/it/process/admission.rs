@@ -348,6 +348,44 @@ async fn cost_is_bytes_whatever_the_shape_of_the_request() {
     all_memory_is_released(&member).await;
 }
 
+#[tokio::test]
+async fn sorted_ranges_of_a_prefix_larger_than_the_memory_are_served() {
+    let member = filled(2 * KEYS, &[]).await;
+    // All values are equal, and so are all versions: those orders leave the keys as they are.
+    let last = 2 * KEYS - 1;
+    for (sort_target, first) in [(0, last), (1, 0), (2, last), (3, last), (4, 0)] {
+        let one = rpc::RangeRequest { sort_target, sort_order: 2, limit: 1, ..all() };
+        let response = member.kv().range(one.clone()).await.unwrap().into_inner();
+        let row = rusd::pb::mvccpb::KeyValue::decode(response.kvs[0].clone()).unwrap();
+        assert_eq!((row.key, response.more), (key(first).into(), true), "target {sort_target}");
+        member.kv().txn(txn([Op::RequestRange(one)])).await.unwrap();
+    }
+    let sorted = rpc::RangeRequest { sort_target: 3, sort_order: 2, ..all() };
+    let call = Call { grpc: ("/etcdserverpb.KV/Range", sorted.encode_to_vec()), ..list() };
+    let slow = Download::begin(&member, Protocol::Grpc, &call).await;
+    Download::begin(&member, Protocol::Grpc, &call).await.assert_complete(2 * KEYS * MB).await;
+    slow.assert_complete(2 * KEYS * MB).await;
+    all_memory_is_released(&member).await;
+}
+
+#[tokio::test]
+async fn compare_covers_a_prefix_larger_than_the_memory() {
+    use rpc::compare::{CompareResult, TargetUnion};
+    let member = filled(2 * KEYS, &[]).await;
+    let all_are_new = rpc::Compare {
+        result: CompareResult::Equal as i32,
+        key: all().key,
+        range_end: all().range_end,
+        target_union: Some(TargetUnion::Version(1)),
+        ..Default::default()
+    };
+    let request = rpc::TxnRequest { compare: vec![all_are_new], ..txn([get(0)]) };
+    assert!(member.kv().txn(request.clone()).await.unwrap().into_inner().succeeded);
+    member.put_bytes(key(2 * KEYS - 1), 1).await.unwrap();
+    assert!(!member.kv().txn(request).await.unwrap().into_inner().succeeded);
+    all_memory_is_released(&member).await;
+}
+
 fn bytes_in(path: &std::path::Path) -> u64 {
     match std::fs::read_dir(path) {
         Ok(entries) => entries.flatten().map(|entry| bytes_in(&entry.path())).sum(),

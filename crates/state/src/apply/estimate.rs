@@ -2,6 +2,7 @@
 //!
 //! Each function visits at most `keys_max` index entries, and returns `None` if there are more.
 
+use super::readonly::COMPARE_CHUNK_BYTES;
 use bytes::Bytes;
 use rpc::request_op::Request;
 use rusd_mvcc::{ROW_OVERHEAD_BYTES, RangeDelivery, ReadCost, Reader};
@@ -35,7 +36,7 @@ pub fn write_txn(reader: &Reader, txn: &rpc::TxnRequest, keys_max: u64) -> Optio
     branches(reader, txn, keys_max, &mut BTreeMap::new())
 }
 
-/// The cost of a read-only transaction, whose compares read their ranges whole, one after another.
+/// The cost of a read-only transaction, whose compares read their ranges one after another.
 pub fn read_txn(reader: &Reader, txn: &rpc::TxnRequest, keys_max: u64) -> Option<ReadCost> {
     let mut cost = write_txn(reader, txn, keys_max)?;
     add_compares(reader, txn, keys_max, &mut cost)?;
@@ -49,7 +50,13 @@ fn add_compares(
     cost: &mut ReadCost,
 ) -> Option<()> {
     for compare in &txn.compare {
-        let compared = rows(reader, &compare.key, &compare.range_end, keys_max - cost.keys)?;
+        let (key, range_end) = (compare.key.clone(), compare.range_end.clone());
+        let delivery = match range_end.is_empty() {
+            true => RangeDelivery::Buffered,
+            false => RangeDelivery::Streamed { chunk_bytes: COMPARE_CHUNK_BYTES },
+        };
+        let range = rpc::RangeRequest { key, range_end, ..Default::default() };
+        let compared = reader.estimate(&range, delivery, keys_max - cost.keys)?;
         let memory_bytes = cost.memory_bytes.max(compared.memory_bytes);
         *cost += compared;
         cost.memory_bytes = memory_bytes;

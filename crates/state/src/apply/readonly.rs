@@ -2,6 +2,7 @@
 
 use super::kv::compares;
 use super::txn::Path;
+use bytes::Bytes;
 use prost::Message as _;
 use rpc::request_op::Request;
 use rpc::response_op::Response;
@@ -14,6 +15,8 @@ use std::cell::Cell;
 
 /// How often a transaction is evaluated anew because a compaction overtook it.
 const ATTEMPTS_MAX: usize = 10;
+/// Bytes of rows that a compare over a range reads at a time.
+pub(super) const COMPARE_CHUNK_BYTES: u64 = 128 * 1024;
 
 /// Evaluates a transaction whose operations are all ranges. As in the log, every compare is
 /// evaluated first, then the ranges of the chosen branches are checked, then they run.
@@ -52,22 +55,22 @@ impl<'a> At<'a> {
     }
 
     pub(super) fn holds(&self, compare: &rpc::Compare) -> Result<bool> {
-        let found = self.range(&rpc::RangeRequest {
-            key: compare.key.clone(),
-            range_end: compare.range_end.clone(),
-            ..rpc::RangeRequest::default()
-        })?;
-        if found.kvs.is_empty() {
-            let value = compare.target == rpc::compare::CompareTarget::Value as i32;
-            return Ok(!value && compares(compare, &KeyValue::default()));
+        let (key, range_end) = (compare.key.clone(), compare.range_end.clone());
+        let range =
+            rpc::RangeRequest { key, range_end, revision: self.revision, ..Default::default() };
+        if range.range_end.is_empty() {
+            return holds_for(compare, &self.range(&range)?.kvs);
         }
-        for row in &found.kvs {
-            let current = KeyValue::decode(row.clone()).map_err(|_| Error::Corrupt)?;
-            if !compares(compare, &current) {
-                return Ok(false);
+        self.ranges.set(self.ranges.get() + 1);
+        let mut chunks = self.reader.chunks_of_txn(&range)?;
+        loop {
+            // Only an empty range has an empty chunk.
+            let (chunk, is_last) = chunks.next(COMPARE_CHUNK_BYTES).map_err(|_| Error::Corrupt)?;
+            let holds = holds_for(compare, &chunk.kvs)?;
+            if is_last || !holds {
+                return Ok(holds);
             }
         }
-        Ok(true)
     }
 
     pub(super) fn check(&self, request: &Request) -> Result<()> {
@@ -97,6 +100,21 @@ impl<'a> At<'a> {
         response.header = Some(mvcc::header(self.revision));
         Ok(response)
     }
+}
+
+/// Whether `compare` holds for all `rows`, or for a missing key if there are none.
+fn holds_for(compare: &rpc::Compare, rows: &[Bytes]) -> Result<bool> {
+    if rows.is_empty() {
+        let value = compare.target == rpc::compare::CompareTarget::Value as i32;
+        return Ok(!value && compares(compare, &KeyValue::default()));
+    }
+    for row in rows {
+        let current = KeyValue::decode(row.clone()).map_err(|_| Error::Corrupt)?;
+        if !compares(compare, &current) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 #[cfg(test)]
