@@ -4,12 +4,13 @@
 //! Rows that compare equal stay in key order. Transactions are evaluated on every member, so that
 //! must not change.
 
+use crate::backend::BackendError;
+use crate::contents::Contents;
 use crate::index::Record;
 use crate::row::Row;
 use crate::select::{READ_AT_A_TIME, READ_BYTES_MAX, order, target, within};
 use crate::version_chain::KeyVersion;
 use crate::versions::Versions;
-use crate::{backend::BackendError, contents::Contents};
 use rusd_pb::etcdserverpb as rpc;
 use rusd_pb::etcdserverpb::range_request::{SortOrder, SortTarget};
 

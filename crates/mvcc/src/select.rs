@@ -161,14 +161,16 @@ impl Contents {
                 seen += 1;
                 if within(found.revision.main, min, max) {
                     is_whole = taken < rows_max;
+                    if !is_whole {
+                        return false;
+                    }
                     match &mut ranking {
-                        _ if !is_whole => {}
                         Some(ranking) => ranking.push(taken, entry.record, found),
                         None => versions.push(found),
                     }
                     taken += 1;
                 }
-                is_whole
+                true
             });
         }
         let count = if is_whole { seen } else { self.index.count_at(keys, at) };
