@@ -21,6 +21,10 @@ use rusd_transport::app::PeerInfo;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
+/// A transaction that could need more bytes of memory is charged only for the branch that it would
+/// take. Finding that out is not worth it for less, such as Kubernetes' read of one object.
+const EITHER_BRANCH_BYTES_MAX: u64 = 2 * 1024 * 1024;
+
 /// KV over the node and the reader.
 pub struct Service(pub Arc<GrpcContext>);
 
@@ -249,7 +253,11 @@ impl Service {
             let identity = self.0.permit_operations(&client.credentials, &request).await?;
 
             let flow = client.flow(&identity, first_range(&request).unwrap_or_default().0);
-            let cost = self.estimate(&flow, &*request, estimate::read_txn).await?;
+            let mut cost = self.estimate(&flow, &*request, estimate::read_txn).await?;
+            if cost.memory_bytes > EITHER_BRANCH_BYTES_MAX {
+                let taken = Box::pin(self.taken_branches(&flow, &request)).await?;
+                cost = self.estimate(&flow, &taken, estimate::read_txn).await?;
+            }
             let permit = self.0.admission().admit_read(flow, cost).await?;
 
             let (reader, request) = (self.0.reads.reader.clone(), request.clone());
@@ -280,7 +288,14 @@ impl Service {
         // The precheck evaluates the compares as a read-only transaction does.
         let reads_at_revision = apply::reads_at_revision(request);
         let cost = if reads_at_revision { estimate::read_txn } else { estimate::write_txn };
-        let reads = self.estimate(&flow, request, cost).await?;
+        let mut reads = self.estimate(&flow, request, cost).await?;
+        if reads.memory_bytes > EITHER_BRANCH_BYTES_MAX {
+            // A rejection must not rest on stale data, nor reveal a forbidden compare's result.
+            Box::pin(self.0.read_index()).await?;
+            Box::pin(self.0.permit_operations(&client.credentials, request)).await?;
+            let taken = Box::pin(self.taken_branches(&flow, request)).await?;
+            reads = self.estimate(&flow, &taken, cost).await?;
+        }
         let permit = self.0.admission().admit_write(flow, bytes, reads).await?;
 
         if reads_at_revision && !release::minor().checks_txn_ranges_everywhere {
@@ -289,6 +304,24 @@ impl Service {
         let reply = self.0.propose_by(identity, *entry).await?;
         let Reply::Txn(response) = reply else { return Err(unexpected(&reply)) };
         Ok((response, permit))
+    }
+
+    /// Returns `txn` without the branches that it would not take now, for an estimate. If it takes
+    /// another when it runs, its pool is overdrawn, as by a range that has grown meanwhile.
+    async fn taken_branches(
+        &self,
+        flow: &Flow,
+        txn: &rpc::TxnRequest,
+    ) -> Result<rpc::TxnRequest, Status> {
+        let cost = self.estimate(flow, txn, estimate::compares).await?;
+        let permit = self.0.admission().admit_read(flow.clone(), cost).await?;
+        let (reader, mut txn) = (self.0.reads.reader.clone(), txn.clone());
+        let narrow = move || {
+            // After an error both branches are charged. Execution reports an error that lasts.
+            let _ = apply::drop_untaken_branches(&reader, &mut txn);
+            txn
+        };
+        Ok(permit.read(narrow).await?)
     }
 
     /// Rejects a write transaction whose branch has a range at a compacted or future revision, at

@@ -386,6 +386,35 @@ async fn compare_covers_a_prefix_larger_than_the_memory() {
     all_memory_is_released(&member).await;
 }
 
+#[tokio::test]
+async fn transaction_is_charged_for_the_branch_that_it_takes() {
+    use rpc::compare::{CompareResult, TargetUnion};
+    let member = filled(2 * KEYS, &[]).await;
+    // Whether every key of the prefix has that version.
+    let version_is = |version| rpc::Compare {
+        result: CompareResult::Equal as i32,
+        key: all().key,
+        range_end: all().range_end,
+        target_union: Some(TargetUnion::Version(version)),
+        ..Default::default()
+    };
+    let put = Op::RequestPut(rpc::PutRequest { key: "other".into(), ..Default::default() });
+    for small in [get(0), put] {
+        for (version, expected) in [(1, Ok(())), (2, Err(Code::ResourceExhausted))] {
+            let choice = rpc::TxnRequest {
+                compare: vec![version_is(version)],
+                failure: txn([Op::RequestRange(all())]).success,
+                ..txn([small.clone()])
+            };
+            for request in [choice.clone(), txn([Op::RequestTxn(choice)])] {
+                let result = member.kv().txn(request).await.map(drop);
+                assert_eq!(result.map_err(|status| status.code()), expected, "{small:?}");
+            }
+        }
+    }
+    all_memory_is_released(&member).await;
+}
+
 fn bytes_in(path: &std::path::Path) -> u64 {
     match std::fs::read_dir(path) {
         Ok(entries) => entries.flatten().map(|entry| bytes_in(&entry.path())).sum(),

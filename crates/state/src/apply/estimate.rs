@@ -43,6 +43,14 @@ pub fn read_txn(reader: &Reader, txn: &rpc::TxnRequest, keys_max: u64) -> Option
     Some(cost)
 }
 
+/// The cost of evaluating the compares of a transaction outside the log.
+#[doc(hidden)]
+pub fn compares(reader: &Reader, txn: &rpc::TxnRequest, keys_max: u64) -> Option<ReadCost> {
+    let mut cost = ReadCost::default();
+    add_compares(reader, txn, keys_max, &mut cost)?;
+    Some(cost)
+}
+
 fn add_compares(
     reader: &Reader,
     txn: &rpc::TxnRequest,

@@ -34,7 +34,7 @@ pub use machine::{Machine, Options, Row};
 pub use payload::{Payload, is_key_value_write, payload};
 pub use precheck::{precheck_txn, reads_at_revision};
 pub use quota::{DEFAULT as QUOTA_BYTES_DEFAULT, QuotaReader};
-pub use readonly::txn_readonly;
+pub use readonly::{drop_untaken_branches, txn_readonly};
 
 /// The answer to the one who proposed the entry. Headers hold the revision only; the edge fills in
 /// cluster, member and term.

@@ -34,6 +34,18 @@ pub fn txn_readonly(reader: &Reader, request: &rpc::TxnRequest) -> Result<rpc::T
     outcome
 }
 
+/// Empties the branches that `txn` would not take if it ran now, those of nested transactions too.
+/// Reads the disk.
+///
+/// # Errors
+/// [`Error::Compacted`] if a compaction overtakes it, and [`Error::Corrupt`] for an unreadable row.
+#[doc(hidden)]
+pub fn drop_untaken_branches(reader: &Reader, txn: &mut rpc::TxnRequest) -> Result<()> {
+    let at = At::now(reader);
+    Path::choose(txn, &|compare| at.holds(compare))?.drop_other_branches(txn);
+    Ok(())
+}
+
 /// The store as of one revision.
 pub(super) struct At<'a> {
     reader: &'a Reader,

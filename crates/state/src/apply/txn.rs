@@ -25,6 +25,11 @@ impl Path {
         Ok(Path(path))
     }
 
+    /// Empties the branches that are not on the way.
+    pub(super) fn drop_other_branches(&self, txn: &mut rpc::TxnRequest) {
+        drop_other_branches(txn, &mut self.0.iter().copied());
+    }
+
     /// Applies a rule to every request on the way.
     pub(super) fn check<E>(
         &self,
@@ -64,6 +69,18 @@ fn choose<E>(
         }
     }
     Ok(())
+}
+
+fn drop_other_branches(txn: &mut rpc::TxnRequest, path: &mut impl Iterator<Item = bool>) {
+    match path.next().unwrap_or_default() {
+        true => txn.failure.clear(),
+        false => txn.success.clear(),
+    }
+    for op in txn.success.iter_mut().chain(&mut txn.failure) {
+        if let Some(Request::RequestTxn(nested)) = &mut op.request {
+            drop_other_branches(nested, path);
+        }
+    }
 }
 
 fn check<E>(
