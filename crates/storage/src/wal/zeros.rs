@@ -3,12 +3,14 @@
 //! ext4 and XFS note a preallocated block as unwritten. The first sync of such a block has to
 //! change that note too, by the file system's journal, and takes two or three times as long; with
 //! values of a few KiB that is nearly every sync. Written zeros let one sync do so for many. They
-//! read as the unwritten blocks do, for etcd too.
+//! read as the unwritten blocks do, for etcd too. Without a journal they would only be more bytes
+//! to write (docs/decisions/wal-writes.md).
 
-use rustix::fs::{FsWord, fstatfs};
+use rustix::fs::{FsWord, fstatfs, major, minor};
 use std::fs::File;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt as _};
+use std::path::Path;
 
 /// Zeros at a time: about what a disk writes while the journal is waited for.
 const AHEAD_BYTES: u64 = 128 * 1024;
@@ -17,6 +19,17 @@ const SYNC_BYTES_MAX: u64 = 16 * 1024;
 const BLOCK_BYTES: u64 = 4096;
 /// ext4 and XFS, by `statfs`. Those that never write a block in place would gain nothing.
 const FILE_SYSTEMS: [FsWord; 2] = [0xEF53, 0x5846_5342];
+const SYSFS: &str = "/sys";
+
+/// Whether the file system on `device` has a journal. Only ext4 can lack one, and then says so.
+fn has_journal(sysfs: &Path, device: u64) -> bool {
+    let link = sysfs.join(format!("dev/block/{}:{}", major(device), minor(device)));
+    let task = std::fs::read_link(link).ok().and_then(|block| {
+        let ext4 = sysfs.join("fs/ext4").join(block.file_name()?);
+        std::fs::read_to_string(ext4.join("journal_task")).ok()
+    });
+    task.is_none_or(|task| task.trim() != "<none>")
+}
 
 /// How far a segment is written; offsets in bytes.
 #[derive(Debug)]
@@ -32,6 +45,8 @@ impl Zeros {
     /// For a segment that has records up to `offset`, and is preallocated up to `segment_bytes`.
     pub(super) fn new(file: &File, offset: u64, segment_bytes: u64) -> Zeros {
         let gains = fstatfs(file).is_ok_and(|found| FILE_SYSTEMS.contains(&found.f_type));
+        let gains =
+            gains && file.metadata().is_ok_and(|it| has_journal(Path::new(SYSFS), it.dev()));
         let limit = if gains { segment_bytes - segment_bytes % BLOCK_BYTES } else { 0 };
         Zeros { synced: offset, written: offset, limit }
     }
@@ -95,6 +110,24 @@ mod tests {
             counted() - before
         });
         assert!(among <= 2 * elsewhere, "{among} and {elsewhere}");
+    }
+
+    #[test]
+    fn only_an_ext4_that_says_so_has_no_journal() {
+        let dir = tempfile::tempdir().unwrap();
+        let sysfs = dir.path();
+        std::fs::create_dir_all(sysfs.join("dev/block")).unwrap();
+        for (number, name) in [(0, "bare"), (1, "journaled"), (2, "xfs")] {
+            let link = sysfs.join(format!("dev/block/8:{number}"));
+            std::os::unix::fs::symlink(format!("../../devices/block/{name}"), link).unwrap();
+        }
+        for (name, task) in [("bare", "<none>\n"), ("journaled", "412\n")] {
+            let ext4 = sysfs.join("fs/ext4").join(name);
+            std::fs::create_dir_all(&ext4).unwrap();
+            std::fs::write(ext4.join("journal_task"), task).unwrap();
+        }
+        let found = [0, 1, 2, 3].map(|number| has_journal(sysfs, rustix::fs::makedev(8, number)));
+        assert_eq!(found, [false, true, true, true]);
     }
 
     #[test]
