@@ -79,9 +79,17 @@ func kubernetesRows(nodes, seconds int) []row {
 	}
 }
 
+// referenceTimeoutRetries lets a run go on when a compaction stalls etcd beyond its request timeout. A timeout of rusd
+// ends the run.
+const referenceTimeoutRetries = 5
+
 // kubernetesLoad measures a Kubernetes case. The latencies of its first line are those of writes.
 func kubernetesLoad(c *cluster, r row) sample {
-	got := k8s.Measure(c.nodes, *r.kubernetes, time.Duration(r.total)*time.Second, func() {})
+	config := *r.kubernetes
+	if c.name != rusdName {
+		config.TimeoutRetries = referenceTimeoutRetries
+	}
+	got := k8s.Measure(c.nodes, config, time.Duration(r.total)*time.Second, func() {})
 	return sample{
 		Rate: got.CallsPerSecond(), P50: got.WriteP50.Seconds() * 1000, P99: got.WriteP99.Seconds() * 1000,
 		CPU: got.PerCall(got.CPUSeconds) * 1000, Written: got.PerCall(got.WrittenBytes) / mib * 1000,

@@ -1,9 +1,11 @@
 package k8s
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -13,6 +15,16 @@ import (
 
 // listLimit is kube-apiserver's page size.
 const listLimit = 500
+
+// retry repeats a call that the server has timed out, up to Config.TimeoutRetries times. It reports whether it did.
+func (l *Load) retry(call func() error) (retried bool, err error) {
+	for attempt := 0; ; attempt++ {
+		err = call()
+		if err == nil || attempt == l.config.TimeoutRetries || !strings.Contains(err.Error(), "etcdserver: request timed out") {
+			return attempt > 0, err
+		}
+	}
+}
 
 // directCodec calls the generated methods of etcd's messages. gRPC's default codec reaches them by reflection.
 type directCodec struct{}
@@ -59,8 +71,15 @@ func (c *caller) setKey(r *resource, id int) []byte {
 func (c *caller) compareAndSwap(ctx context.Context, conn *grpc.ClientConn, modRevision int64, op *pb.RequestOp) (int64, error) {
 	c.modRevision.ModRevision, c.txn.Success[0] = modRevision, op
 	var resp pb.TxnResponse
-	if err := conn.Invoke(ctx, "/etcdserverpb.KV/Txn", &c.txn, &resp, callOptions...); err != nil {
+	retried, err := c.load.retry(func() error { return conn.Invoke(ctx, "/etcdserverpb.KV/Txn", &c.txn, &resp, callOptions...) })
+	if err != nil {
 		return 0, fmt.Errorf("write of %q: %w", c.get.Key, err)
+	}
+	if retried && !resp.Succeeded && op == c.putOp {
+		// The attempt that timed out may have been applied.
+		if found := resp.Responses[0].GetResponseRange().Kvs; len(found) == 1 && bytes.Equal(found[0].Value, c.put.Value) {
+			return found[0].ModRevision, nil
+		}
 	}
 	if !resp.Succeeded {
 		return 0, fmt.Errorf("the compare of %q with its last acknowledged revision, %d, failed", c.get.Key, modRevision)
@@ -140,7 +159,8 @@ func (c *caller) read(ctx context.Context, conn *grpc.ClientConn) error {
 	defer pod.Unlock()
 	key := c.setKey(pods, id)
 	var resp pb.RangeResponse
-	if err := conn.Invoke(ctx, "/etcdserverpb.KV/Range", &c.get, &resp, callOptions...); err != nil {
+	_, err := c.load.retry(func() error { return conn.Invoke(ctx, "/etcdserverpb.KV/Range", &c.get, &resp, callOptions...) })
+	if err != nil {
 		return fmt.Errorf("read of %q: %w", key, err)
 	}
 	if len(resp.Kvs) != 1 {
@@ -155,7 +175,8 @@ func (c *caller) listNamespace(ctx context.Context, conn *grpc.ClientConn) error
 	prefix := appendNamespace([]byte(pods.prefix), namespace)
 	req := pb.RangeRequest{Key: prefix, RangeEnd: harness.PrefixEnd(prefix), Limit: listLimit}
 	var resp pb.RangeResponse
-	if err := conn.Invoke(ctx, "/etcdserverpb.KV/Range", &req, &resp, callOptions...); err != nil {
+	_, err := c.load.retry(func() error { return conn.Invoke(ctx, "/etcdserverpb.KV/Range", &req, &resp, callOptions...) })
+	if err != nil {
 		return fmt.Errorf("list of %q: %w", prefix, err)
 	}
 	// Only the pods that existed throughout the call are certain.

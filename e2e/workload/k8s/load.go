@@ -8,12 +8,14 @@ package k8s
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
 	"rusd/e2e/harness"
@@ -68,6 +70,8 @@ type Config struct {
 	EventTTL time.Duration
 	// SlowCallThreshold, if not zero, has each call that takes longer recorded in Stats.SlowCalls.
 	SlowCallThreshold time.Duration
+	// TimeoutRetries is how often a call is repeated that the server has timed out. Its latency includes all attempts.
+	TimeoutRetries int
 }
 
 // callInterval is the time between two calls on the schedule.
@@ -316,8 +320,13 @@ func (l *Load) compactRegularly(ctx, running context.Context) (compactions int) 
 			return compactions
 		}
 		if revision > l.compactedRevision {
-			_, err := pb.NewKVClient(l.conns[0]).Compact(ctx, &pb.CompactionRequest{Revision: revision})
-			step.Mustf(err, "compaction to revision %d", revision)
+			retried, err := l.retry(func() error {
+				_, err := pb.NewKVClient(l.conns[0]).Compact(ctx, &pb.CompactionRequest{Revision: revision})
+				return err
+			})
+			if !retried || !errors.Is(rpctypes.Error(err), rpctypes.ErrCompacted) {
+				step.Mustf(err, "compaction to revision %d", revision)
+			}
 			l.compactedRevision = revision
 			compactions++
 		}
