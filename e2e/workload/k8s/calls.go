@@ -26,6 +26,11 @@ func (l *Load) retry(call func() error) (retried bool, err error) {
 	}
 }
 
+// invoke calls a method of the KV service, with retry.
+func (l *Load) invoke(ctx context.Context, conn *grpc.ClientConn, method string, request, response any) (retried bool, err error) {
+	return l.retry(func() error { return conn.Invoke(ctx, method, request, response, callOptions...) })
+}
+
 // directCodec calls the generated methods of etcd's messages. gRPC's default codec reaches them by reflection.
 type directCodec struct{}
 
@@ -71,7 +76,7 @@ func (c *caller) setKey(r *resource, id int) []byte {
 func (c *caller) compareAndSwap(ctx context.Context, conn *grpc.ClientConn, modRevision int64, op *pb.RequestOp) (int64, error) {
 	c.modRevision.ModRevision, c.txn.Success[0] = modRevision, op
 	var resp pb.TxnResponse
-	retried, err := c.load.retry(func() error { return conn.Invoke(ctx, "/etcdserverpb.KV/Txn", &c.txn, &resp, callOptions...) })
+	retried, err := c.load.invoke(ctx, conn, "/etcdserverpb.KV/Txn", &c.txn, &resp)
 	if err != nil {
 		return 0, fmt.Errorf("write of %q: %w", c.get.Key, err)
 	}
@@ -159,8 +164,7 @@ func (c *caller) read(ctx context.Context, conn *grpc.ClientConn) error {
 	defer pod.Unlock()
 	key := c.setKey(pods, id)
 	var resp pb.RangeResponse
-	_, err := c.load.retry(func() error { return conn.Invoke(ctx, "/etcdserverpb.KV/Range", &c.get, &resp, callOptions...) })
-	if err != nil {
+	if _, err := c.load.invoke(ctx, conn, "/etcdserverpb.KV/Range", &c.get, &resp); err != nil {
 		return fmt.Errorf("read of %q: %w", key, err)
 	}
 	if len(resp.Kvs) != 1 {
@@ -175,8 +179,7 @@ func (c *caller) listNamespace(ctx context.Context, conn *grpc.ClientConn) error
 	prefix := appendNamespace([]byte(pods.prefix), namespace)
 	req := pb.RangeRequest{Key: prefix, RangeEnd: harness.PrefixEnd(prefix), Limit: listLimit}
 	var resp pb.RangeResponse
-	_, err := c.load.retry(func() error { return conn.Invoke(ctx, "/etcdserverpb.KV/Range", &req, &resp, callOptions...) })
-	if err != nil {
+	if _, err := c.load.invoke(ctx, conn, "/etcdserverpb.KV/Range", &req, &resp); err != nil {
 		return fmt.Errorf("list of %q: %w", prefix, err)
 	}
 	// Only the pods that existed throughout the call are certain.
