@@ -10,6 +10,7 @@ NAME ?=
 ARGS ?=
 SECONDS ?= 60
 CRATE ?=
+PROGRAM ?=
 # PACKAGE/TEST
 FUZZ := storage/fuzz::snap_files storage/wal::fuzz::logs bbolt/fuzz::bbolt_files \
 	transport/listen::requests::tests::frames_that_nobody_wrote
@@ -21,7 +22,7 @@ RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc))))
 export RUST_TEST_THREADS
 
 .DEFAULT_GOAL := help
-.PHONY: help build release packages installs operations check test unit it sim e2e diff deploy-test \
+.PHONY: help build release packages installs operations kubelet check test unit it sim e2e diff deploy-test \
 	kill mixed chaos swap-test random-ops versus power-cut e2e-run e2e-short clients patroni kubernetes kubernetes-storage \
 	incidents inspection-test bench fuzz cluster run fmt lint fix verify clean ci field door judge judges
 
@@ -42,6 +43,11 @@ installs: ## Install each package on an empty machine, use it, and go back to et
 
 operations: ## Run the commands of docs/operations/ as they stand: NAME=scenario, as root
 	packages/test/operations.py $(if $(NAME),"$(NAME)")
+
+kubelet: ## The Helm chart and the kubeadm page on a real kubelet in QEMU: NAME="scenario …" PROGRAM=rusd, as root
+	$(if $(PROGRAM),,cargo build --locked --profile quick)
+	PYTHONPATH=packages:packages/test python3 -m kubelet $(NAME) \
+		--program "$(or $(PROGRAM),$${CARGO_TARGET_DIR:-target}/quick/rusd)"
 
 check: ## Type-check everything, tests included
 	cargo check --locked --workspace --all-targets
@@ -142,7 +148,7 @@ lint: ## rustfmt, clippy, the public API, gofmt, go vet, ruff and mypy; shellche
 	@unformatted=$$(gofmt -l e2e); test -z "$$unformatted" || { echo "not formatted: $$unformatted"; exit 1; }
 	cd e2e && go vet ./...
 	scripts/lint-python.sh
-	if command -v shellcheck >/dev/null; then shellcheck -x scripts/*.sh scripts/public-api/rustdoc .ci/run packages/test/boot.sh packages/debian/p*; fi
+	if command -v shellcheck >/dev/null; then shellcheck -x scripts/*.sh scripts/public-api/rustdoc .ci/run packages/test/*.sh packages/test/kubelet/init.sh packages/debian/p*; fi
 
 fix: ## Apply clippy's suggestions and format
 	cargo clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged

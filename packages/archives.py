@@ -78,7 +78,12 @@ def deb(control: list[File], files: list[File], time: int) -> bytes:
 
 
 def images(
-    settings: dict[str, dict[str, Any]], files: list[File], architecture: str, time: int, created: str
+    settings: dict[str, dict[str, Any]],
+    files: list[File],
+    architecture: str,
+    time: int,
+    created: str,
+    compress: bool = True,
 ) -> bytes:
     """Container images with the same files, by name, as `docker save` writes them: an OCI layout, with Docker's
     older index beside it. One layer, compressed by itself, since not all engines take a compressed archive."""
@@ -96,7 +101,8 @@ def images(
     def text(value: Any) -> bytes:
         return json.dumps(value, separators=(",", ":")).encode()
 
-    of_layer = blob(gz(layer), "application/vnd.oci.image.layer.v1.tar+gzip")
+    layer_type = "application/vnd.oci.image.layer.v1.tar"
+    of_layer = blob(gz(layer), f"{layer_type}+gzip") if compress else blob(layer, layer_type)
     manifests, docker = [], []
     for name, own in settings.items():
         config = {

@@ -141,6 +141,27 @@ def image_files(programs: dict[str, bytes], pages: list[File]) -> list[File]:
     ]
 
 
+def image_settings(version: str, releases: dict[str, str]) -> dict[str, dict[str, Any]]:
+    """The configuration of each image, by its name."""
+
+    def settings(minor: str) -> dict[str, Any]:
+        return {
+            # The variable of the lowest precedence, so that either one overrides it.
+            "Env": ["PATH=/usr/local/bin:/usr/bin:/bin", f"ETCD_ETCD_VERSION={minor}"],
+            "Cmd": ["/usr/local/bin/etcd"],
+            "WorkingDir": "/var/lib/etcd",
+            "ExposedPorts": {"2379/tcp": {}, "2380/tcp": {}},
+        }
+
+    # kubeadm reads the version of etcd out of the tag, and writes its flags by it.
+    names = {f"rusd:{etcd}-rusd{version}": settings(minor) for minor, etcd in releases.items()}
+    return {f"rusd:{version}": settings("3.5")} | names
+
+
+def own_version() -> str:
+    return found('^version = "(.*)"', (ROOT / "Cargo.toml").read_text())
+
+
 def main() -> None:
     options = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     options.add_argument("--program", type=Path, help="rusd, linked statically")
@@ -152,7 +173,7 @@ def main() -> None:
         run(ROOT / "scripts/release.sh")
         program = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "optimised/rusd"
 
-    version = found('^version = "(.*)"', (ROOT / "Cargo.toml").read_text())
+    version = own_version()
     architecture = ARCHITECTURES[platform.machine()]
     # The commit's time, so that the same commit gives the same packages.
     when = int(told("git", "log", "-1", "--format=%ct", cwd=ROOT))
@@ -170,20 +191,9 @@ def main() -> None:
     files = deb_files(programs, pages)
     control = deb_control(version, architecture, releases["3.5"], files)
 
-    def settings(minor: str) -> dict[str, Any]:
-        return {
-            # The variable of the lowest precedence, so that either one overrides it.
-            "Env": ["PATH=/usr/local/bin:/usr/bin:/bin", f"ETCD_ETCD_VERSION={minor}"],
-            "Cmd": ["/usr/local/bin/etcd"],
-            "WorkingDir": "/var/lib/etcd",
-            "ExposedPorts": {"2379/tcp": {}, "2380/tcp": {}},
-        }
-
-    # kubeadm reads the version of etcd out of the tag, and writes its flags by it.
-    names = {f"rusd:{etcd}-rusd{version}": settings(minor) for minor, etcd in releases.items()}
     created = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(when))
     images = archives.images(
-        {f"rusd:{version}": settings("3.5")} | names, image_files(programs, pages), architecture, when, created
+        image_settings(version, releases), image_files(programs, pages), architecture, when, created
     )
     out = ROOT / "target/packages"
     out.mkdir(parents=True, exist_ok=True)

@@ -41,7 +41,7 @@ want make make
 want cc gcc libc6-dev
 want curl curl ca-certificates
 if [[ $verb != run ]]; then has_go || packages+=(golang-go); fi
-if [[ $verb == packages ]]; then
+if [[ $verb == packages || $verb == kubelet ]]; then
   want python3 python3
   [[ -e /usr/share/zoneinfo/Asia/Tokyo ]] || packages+=(tzdata)
 fi
@@ -52,6 +52,13 @@ if [[ $verb == versus ]]; then
   want unshare util-linux
   want ip iproute2
   want nft nftables
+fi
+if [[ $verb == kubelet ]]; then
+  want qemu-system-x86_64 qemu-system-x86
+  want debootstrap debootstrap
+  want mke2fs e2fsprogs
+  want ip iproute2
+  want openssl openssl
 fi
 if [[ $verb == power-cut ]]; then
   want mkfs.ext4 e2fsprogs

@@ -1,0 +1,1 @@
+"""Tests on a real kubelet, which runs in a QEMU guest because it changes kernel-wide settings."""

@@ -1,0 +1,26 @@
+#!/bin/bash
+# The guest's first process. guest.py passes the variables on the kernel's command line.
+set -eux
+: "${NODE_NAME:?}" "${NODE:?}" "${HOST:?}" "${PODS:?}" "${SHELL_PORT:?}"
+export PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=~root
+cd
+
+mount -t cgroup2 cgroup2 /sys/fs/cgroup
+mount --make-rshared /
+modprobe -a virtio_net virtio-rng overlay br_netfilter veth
+sysctl net.ipv4.ip_forward=1
+hostname "$NODE_NAME"
+ip link set lo up
+ip link set eth0 up
+ip address add "$NODE/24" dev eth0
+ip route add default via "$HOST"
+
+# Memory is plentiful, and emulated CPU time is not.
+export GOGC=400
+containerd --log-level=warn &
+until ctr version; do sleep 1; done
+for image in *-image.tar; do ctr --namespace k8s.io images import "$image"; done
+kubelet --config=/etc/kubernetes/kubelet.json --kubeconfig=/etc/kubernetes/kubelet.conf --node-ip="$NODE" &
+kube-proxy --kubeconfig=/etc/kubernetes/super-admin.conf --cluster-cidr="$PODS" &
+socat "TCP-LISTEN:$SHELL_PORT,bind=$NODE,fork" EXEC:bash,stderr &
+wait
