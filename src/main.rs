@@ -1,6 +1,6 @@
 //! The daemon: parse, run, exit code.
 
-use rusd_tools::{Command, check};
+use rusd_tools::{Command, Invocation, check};
 use std::io::Write as _;
 
 /// Requests are allocated on one thread and freed on another, which the system's allocator pays for
@@ -14,7 +14,15 @@ fn main() {
     let env: Vec<(String, String)> = std::env::vars_os()
         .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
         .collect();
-    let code = match rusd_tools::parse(&args, &env, &rusd::node::default_host::find) {
+    let code = match Invocation::parse(&args, &env, &rusd::node::default_host::find) {
+        Invocation::Command(command) => run(*command),
+        Invocation::Cluster(options) => rusd_tools::cluster::run(&options),
+    };
+    rusd_obs::log::exit(code);
+}
+
+fn run(command: Command) -> i32 {
+    match command {
         Command::Serve(config) => {
             if let Err(error) = rusd_obs::log::init(&config.log) {
                 let _ = writeln!(std::io::stderr(), "{error}");
@@ -76,6 +84,5 @@ fn main() {
                 }
             }
         }
-    };
-    rusd_obs::log::exit(code);
+    }
 }

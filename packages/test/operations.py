@@ -79,6 +79,10 @@ def cluster(manual: Manual) -> None:
     manual.run(f"{admin} https://10.0.0.2:2379/version")
     expect(manual.run(f"{curl} https://10.0.0.2:2379/version || echo rejected"), "rejected")
     expect(manual.run(f"{admin} https://10.0.0.2:2380/version || echo rejected"), "rejected")
+    manual.follow("cluster: Enable authentication")
+    expect(manual.run('etcdctl --user "app:$(cat app.password)" get greeting || true'), "permission denied")
+    manual.follow("cluster: Restart or remove members from a script")
+    serves(manual, voters=1)
 
 
 def migrate(manual: Manual) -> None:

@@ -493,6 +493,15 @@ pub const USAGE: &str = "Usage:
   rusd du DATA-DIR | SNAPSHOT-FILE | --endpoints URLS
     Show what fills the store of any etcd, by key prefix.
 
+  rusd cluster ready [--members NAMES]
+    Wait until every voter of a cluster, rusd or etcd, is healthy.
+
+  rusd cluster shrink --keep NAMES
+    Remove all other members without losing the quorum.
+
+  rusd cluster enable-auth --root-password-file FILE
+    Create the user root and enable authentication.
+
   rusd history record
     Record every change in a cluster, rusd or etcd, for point-in-time recovery.
 

@@ -1,6 +1,7 @@
 //! Chooses the command that the process runs.
 
 use crate::check::args::{self as check, CheckTarget, UNCHECKED};
+use crate::cluster::{self, ClusterOptions};
 use crate::du::{self, DuOptions};
 use crate::gateway::args::{self as gateway, GatewayConfig};
 use crate::grpc_proxy_args::{self, GrpcProxyConfig};
@@ -62,7 +63,27 @@ pub enum Command {
     },
 }
 
-/// Parses the command line, whose first word is the program, and the environment.
+/// Any command of the program. New ones go here, because the library's [`Command`] is exhaustive.
+#[derive(Debug)]
+pub enum Invocation {
+    Command(Box<Command>),
+    Cluster(Box<ClusterOptions>),
+}
+
+impl Invocation {
+    /// Parses the command line, whose first word is the program, and the environment.
+    pub fn parse(args: &[String], env: &[(String, String)], default_host: DefaultHost<'_>) -> Self {
+        let rest = args.get(2..).unwrap_or_default();
+        let parsed = match args.get(1).map(String::as_str) {
+            Some("cluster") => cluster::parse(rest, env).map(Box::new).map(Self::Cluster),
+            Some("help") => Ok(help::of(rest, |args| Self::parse(args, env, default_host))),
+            _ => Ok(Self::Command(parse(args, env, default_host).into())),
+        };
+        parsed.unwrap_or_else(|stop| Self::Command(early_exit(stop, 1).into()))
+    }
+}
+
+/// Parses a command line as [`Invocation::parse`] does, but only for the commands of [`Command`].
 pub fn parse(args: &[String], env: &[(String, String)], default_host: DefaultHost<'_>) -> Command {
     let rest = args.get(2..).unwrap_or_default();
     let (parsed, usage_error_code) = match args.get(1).map(String::as_str) {
@@ -87,10 +108,14 @@ pub fn parse(args: &[String], env: &[(String, String)], default_host: DefaultHos
         Some(word) if !word.is_empty() && !word.starts_with('-') => return help::unknown(word),
         _ => return rusd_config::parse(args, env, default_host).into(),
     };
-    parsed.unwrap_or_else(|stop| match stop {
+    parsed.unwrap_or_else(|stop| early_exit(stop, usage_error_code))
+}
+
+fn early_exit(stop: Stop, usage_error_code: i32) -> Command {
+    match stop {
         Stop::Help(text) => Command::Print(text),
         Stop::Refused(stderr) => Command::Exit { stderr, code: usage_error_code },
-    })
+    }
 }
 
 /// The system's zone, which is UTC if none is configured. If `TZ` names one that cannot be found it
@@ -126,7 +151,10 @@ mod tests {
     fn run(words: &[&str], env: &[(&str, &str)]) -> Command {
         let args: Vec<String> = ["rusd"].iter().chain(words).map(|w| w.to_string()).collect();
         let env: Vec<_> = env.iter().map(|(n, t)| (n.to_string(), t.to_string())).collect();
-        parse(&args, &env, &|| None)
+        match Invocation::parse(&args, &env, &|| None) {
+            Invocation::Command(command) => *command,
+            other => panic!("{other:?}"),
+        }
     }
 
     #[test]

@@ -4,9 +4,13 @@ use crate::Command;
 use rusd_config::flags::USAGE;
 
 /// Every command, and `--version`, which people also try as one.
-pub const COMMANDS: [&str; 13] = [
+pub const COMMANDS: [&str; 17] = [
     "check",
     "check-data",
+    "cluster",
+    "cluster enable-auth",
+    "cluster ready",
+    "cluster shrink",
     "du",
     "gateway",
     "grpc-proxy",
@@ -23,7 +27,7 @@ pub const COMMANDS: [&str; 13] = [
 const TYPOS_MAX: usize = 2;
 
 /// The help of the command that `words` name, or of the server. `parse` parses a command line.
-pub fn of(words: &[String], parse: impl Fn(&[String]) -> Command) -> Command {
+pub fn of<T>(words: &[String], parse: impl Fn(&[String]) -> T) -> T {
     let command = words.iter().map(String::as_str).filter(|word| *word != "help");
     let args = ["rusd"].into_iter().chain(command).chain(["--help"]);
     parse(&args.map(str::to_owned).collect::<Vec<_>>())

@@ -1,8 +1,9 @@
-//! rusd's commands other than the server: `check`, `salvage`, `du`, `top`, `history` and `gateway`,
-//! and the command line that chooses among them. They parse arguments, print, and return an exit
-//! code. They never start a member or write to a member's data directory.
+//! rusd's commands other than the server, one module each, and the command line that chooses among
+//! them. They parse arguments, print, and return an exit code. They never start a member or write
+//! to a member's data directory.
 
 pub mod check;
+pub mod cluster;
 mod command;
 pub mod daemon;
 mod display;
@@ -13,8 +14,9 @@ pub mod grpc_proxy_args;
 mod help;
 pub mod history;
 pub mod pflag;
+mod runtime;
 pub mod salvage;
 pub mod srv_discovery;
 pub mod top;
 
-pub use command::{Command, parse};
+pub use command::{Command, Invocation, parse};

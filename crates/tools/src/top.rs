@@ -24,16 +24,7 @@ use views::View;
 
 /// Runs the command. Returns the exit code, which is 1 if no member reported.
 pub fn run(options: &TopOptions) -> i32 {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let result = runtime.map_err(|error| error.to_string()).and_then(|runtime| {
-        let result = tokio::task::LocalSet::new().block_on(&runtime, try_run(options));
-        // A DNS lookup that hangs must not delay the exit.
-        runtime.shutdown_background();
-        result
-    });
-    let Err(error) = result else { return 0 };
-    let _ = writeln!(stderr(), "Error: {error}");
-    1
+    crate::runtime::run_to_exit_code(try_run(options))
 }
 
 async fn try_run(options: &TopOptions) -> Result<(), String> {

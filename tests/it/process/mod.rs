@@ -10,6 +10,7 @@ mod check_cluster;
 mod check_data;
 mod check_snapshot;
 mod checkpoint;
+mod cluster_command;
 mod command;
 mod compaction;
 mod copies;
