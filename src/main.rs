@@ -1,5 +1,6 @@
 //! The daemon: parse, run, exit code.
 
+use rusd_config::self_join::SelfJoinConfig;
 use rusd_tools::{Command, Invocation, check};
 use std::io::Write as _;
 
@@ -8,20 +9,31 @@ use std::io::Write as _;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// Parses the command line. Only the server has no word before its flags.
+fn parse(args: &[String], env: &[(String, String)]) -> (Invocation, Option<SelfJoinConfig>) {
+    let default_host = &rusd::node::default_host::find;
+    if args.get(1).is_some_and(|word| !word.starts_with('-')) {
+        return (Invocation::parse(args, env, default_host), None);
+    }
+    let (command, self_join) = rusd_config::parse::parse_with_self_join(args, env, default_host);
+    (Invocation::Command(Box::new(command.into())), self_join)
+}
+
 fn main() {
     let args: Vec<String> =
         std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect();
     let env: Vec<(String, String)> = std::env::vars_os()
         .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
         .collect();
-    let code = match Invocation::parse(&args, &env, &rusd::node::default_host::find) {
-        Invocation::Command(command) => run(*command),
+    let (invocation, self_join) = parse(&args, &env);
+    let code = match invocation {
+        Invocation::Command(command) => run(*command, self_join),
         Invocation::Cluster(options) => rusd_tools::cluster::run(&options),
     };
     rusd_obs::log::exit(code);
 }
 
-fn run(command: Command) -> i32 {
+fn run(command: Command, self_join: Option<SelfJoinConfig>) -> i32 {
     match command {
         Command::Serve(config) => {
             if let Err(error) = rusd_obs::log::init(&config.log) {
@@ -47,7 +59,7 @@ fn run(command: Command) -> i32 {
                 tracing::error!(location, panic = text, "a thread panicked");
             }));
             rusd_obs::systemd::extend_start_timeout();
-            rusd::node::run(*config)
+            rusd::node::run_with_self_join(*config, self_join)
         }
         Command::Print(text) => {
             let _ = std::io::stdout().write_all(text.as_bytes());

@@ -17,7 +17,7 @@ pub mod base {
 pub mod cli {
     pub use rusd_base::govalue;
     pub use rusd_config::{
-        Config, TlsConfig, file, flags, gates, settings as config, values, yaml,
+        Config, TlsConfig, file, flags, gates, self_join, settings as config, values, yaml,
     };
     pub use rusd_tools::gateway::args as programs;
     pub use rusd_tools::history::args as history;
@@ -25,7 +25,7 @@ pub mod cli {
 
     pub mod parse {
         pub use rusd_client::ConnectOptions as ClusterAccess;
-        pub use rusd_config::parse::version;
+        pub use rusd_config::parse::{parse_with_self_join, version};
         pub use rusd_tools::check::args::UNCHECKED;
         pub use rusd_tools::{Command, parse};
     }

@@ -20,6 +20,18 @@ pub trait Calls: Clone + Send + Sync + 'static {
     }
 }
 
+/// Rejects all calls and steers clients to the other members, while `--self-join` waits.
+#[derive(Clone)]
+pub(crate) struct RejectCalls;
+
+impl Calls for RejectCalls {
+    async fn answer(&self, request: Request<Incoming>) -> Response<ResponseBody> {
+        super::middleware::reject_while_waiting(request.headers())
+    }
+
+    async fn redirects(&self) {}
+}
+
 #[derive(Clone)]
 pub struct Port<C> {
     pub calls: C,

@@ -123,6 +123,9 @@ impl Health {
         if !serializable && let Some(state) = others.first() {
             return Some(state.description().to_owned());
         }
+        if let Some(phase) = self.lifecycle().join_phase() {
+            return (!serializable).then(|| phase.description().to_owned());
+        }
         if !serializable && self.node.raft_status().leader.0 == 0 {
             tracing::warn!("serving /health false; no leader");
             return Some("RAFT NO LEADER".to_owned());
@@ -161,6 +164,9 @@ impl Health {
             }
             NON_LEARNER => Ok(()),
             LINEARIZABLE => {
+                if let Some(phase) = self.lifecycle().join_phase() {
+                    return Err(phase.description().to_owned());
+                }
                 let read = self.read(false).await.map_err(|error| error.text());
                 let unready = self.lifecycle().unready();
                 unready.map_or(read, |state| Err(state.description())).map_err(str::to_owned)

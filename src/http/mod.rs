@@ -7,6 +7,7 @@ pub mod paths;
 pub mod peer;
 pub mod pprof;
 pub mod text;
+pub(crate) mod waiting;
 
 pub use client::{AccessControl, ClientHttp, client_router, metrics_router, with_access_control};
 pub use hashkv::HashRead;

@@ -321,7 +321,7 @@ fn catchup_entries(config: &Config) -> u64 {
 
 /// Who starts a v2 proxy must not get an empty store instead. As in etcd, a directory that is a
 /// member's already says what the process is.
-fn refuse_proxy(config: &Config) -> Result<(), String> {
+pub(super) fn refuse_proxy(config: &Config) -> Result<(), String> {
     let dir = config.data_dir.display();
     if config.data_dir.is_file() {
         return Err(format!("readdirent {dir}: not a directory"));

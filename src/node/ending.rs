@@ -69,10 +69,9 @@ impl Stop {
         Ok(Stop { asked, phase, limit })
     }
 
-    /// The member serves from now on, which the service manager is told.
-    pub fn ready(&self) {
+    /// The client ports are served from now on, so a signal leads to an orderly stop.
+    pub fn serving(&self) {
         *self.phase.lock() = Phase::Serving;
-        systemd::notify("READY=1");
     }
 
     /// Resolves when the process is asked to end.

@@ -68,11 +68,16 @@ pub fn existing(config: &Config, ask: &dyn Ask) -> Result<JoinedCluster, String>
     let own = own_id(&config.initial_cluster, &config.name, &members, equal)
         .map_err(|why| format!("error validating peerURLs of cluster {cluster}: {why}"))?;
     let others: Vec<&Member> = members.iter().filter(|other| other.id != own.0).collect();
-    let Some(version) = Version::parse(release::name()) else { unreachable!("three numbers") };
-    if !compatible(version, &others, ask) {
+    if !is_joinable(&others, ask) {
         return Err("incompatible with current running cluster".to_owned());
     }
     Ok(JoinedCluster { own, cluster, members })
+}
+
+/// Whether the emulated release may join the cluster of these members.
+pub fn is_joinable(others: &[&Member], ask: &dyn Ask) -> bool {
+    let Some(version) = Version::parse(release::name()) else { unreachable!("three numbers") };
+    compatible(version, others, ask)
 }
 
 /// Repeats `attempt` until it succeeds, or `time` is over. DEVIATION: etcd asks once, and exits.

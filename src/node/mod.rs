@@ -19,6 +19,7 @@ mod peer_cas;
 mod publish;
 mod resolve;
 mod scrape;
+mod self_join;
 mod serve;
 mod settings;
 mod standalone;
@@ -39,11 +40,16 @@ use crate::actors::rt;
 use crate::grpc::traces::Tracer;
 use crate::node::boot::Booted;
 use crate::node::ending::Stop;
+use crate::node::self_join::SelfJoin;
+use crate::node::serve::{Listeners, Tls};
 use crate::node::start::Member;
 use futures_util::FutureExt as _;
 use rusd_base::threads;
 use rusd_cluster::lifecycle::Lifecycle;
+use rusd_cluster::self_join::JoinPhase;
+use rusd_config::self_join::SelfJoinConfig;
 use rusd_config::settings::Config;
+use rusd_storage::markers::JoiningMarker;
 use rusd_transport::tls::Connector;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -55,6 +61,11 @@ const STOP_ELECTIONS: u32 = 2;
 
 /// Runs a member until it is told to stop, and ends the process.
 pub fn run(config: Config) -> ! {
+    run_with_self_join(config, None)
+}
+
+/// [`run`], for a member that may found or join its cluster by itself.
+pub fn run_with_self_join(config: Config, self_join: Option<SelfJoinConfig>) -> ! {
     rusd_base::file_limit::raise_limit();
     config.release.clone().set();
     let election_timeout = Duration::from_millis(config.election_timeout_ms);
@@ -73,7 +84,7 @@ pub fn run(config: Config) -> ! {
     // On the system's own thread, which arbiters need to be started from; connections are spawned
     // onto the runtime's workers. It is never dropped: that would wait for whatever blocks in it,
     // such as a name that no server resolves.
-    match system.block_on(member(config, &stop)) {
+    match system.block_on(run_process(&config, self_join, &stop)) {
         Ok(()) => stop.end(),
         Err(error) => fail(&error),
     }
@@ -84,55 +95,107 @@ fn fail(error: &str) -> ! {
     rusd_obs::log::exit(1);
 }
 
-async fn member(config: Config, stop: &Stop) -> Result<(), String> {
-    let provider = start::token_provider(&config)?;
-    let tls = serve::tls(&config)?;
-    let listeners = serve::bind(&config)?;
+/// Why a member has stopped without an error.
+#[derive(PartialEq, Eq)]
+enum StopCause {
+    Signal,
+    Removed,
+}
+
+async fn run_process(
+    config: &Config,
+    self_join: Option<SelfJoinConfig>,
+    stop: &Stop,
+) -> Result<(), String> {
+    let provider = start::token_provider(config)?;
+    let tls = serve::tls(config)?;
+    let listeners = serve::bind(config)?;
     let connector = Connector::for_peers(tls.peer.clone().unwrap_or_default());
     let connector = connector.from(config.peer_local_address);
-    let activity = start::activity(&config)?;
-    let booted = recover(&config, &connector).await?;
-    let member =
-        start::start(&config, connector.clone(), provider, activity.clone(), booted).await?;
+    let activity = start::activity(config)?;
+    let self_join = self_join.map(|settings| SelfJoin::new(config, settings, connector.clone()));
+    let new_peers = match &self_join {
+        Some(self_join) => self_join.initialize(&tls, &listeners).await?,
+        None => None,
+    };
+    let mut booted = recover(config, &connector).await?;
+    if let Some(peers) = new_peers {
+        (booted.remotes, booted.existed) = (peers, false);
+    }
+    let marker = JoiningMarker::of(&booted.dir.member());
+    let joining = self_join.as_ref().zip(marker.exists().then_some(marker));
+    let member = start::start(config, connector.clone(), provider, activity, booted).await?;
+    let cause = serve_member(config, (&tls, connector), listeners, member, joining, stop).await?;
+    if let Some(self_join) = self_join.filter(|_| cause == StopCause::Removed) {
+        self_join.stay_removed(&tls, stop.asked()).await?;
+    }
+    Ok(())
+}
 
+/// Serves a member whose actors run, and stops it. `joining` is for one that is new.
+async fn serve_member(
+    config: &Config,
+    (tls, connector): (&Tls, Connector),
+    listeners: Listeners,
+    member: Member,
+    joining: Option<(&SelfJoin<'_>, JoiningMarker)>,
+    stop: &Stop,
+) -> Result<StopCause, String> {
+    // IMPORTANT: before any port is served.
+    member.lifecycle.report_join(joining.as_ref().map(|_| JoinPhase::CatchingUp));
     let core = &member.core.clone();
     let (stop_serving, stopping) = watch::channel(false);
     tokio::spawn(peer_cas::follow(core.raft.state().clone(), connector.clone()));
-    serve::peers(&tls, listeners.peer, &member, &stopping);
-    let pages = serve::Pages::new(&config, &tls, core, &member.reads);
-    serve::metrics(&tls, listeners.metrics, &pages, &stopping);
+    serve::peers(tls, listeners.peer, &member, &stopping);
+    let pages = serve::Pages::new(config, tls, core, &member.reads);
+    serve::metrics(tls, listeners.metrics, &pages, &stopping);
     member.join_peers().await;
     let owes_version = Arc::new(AtomicBool::new(member.has_restored_version));
-    publish::spawn_monitors(core, &config, &connector, &owes_version, &stopping);
-    let publish = publish::publish(core, &config, &connector, &owes_version);
+    publish::spawn_monitors(core, config, &connector, &owes_version, &stopping);
+    let publish = publish::publish(core, config, &connector, &owes_version);
     let publish = publish.map(|()| member.lifecycle.report_started());
     let mut published = Box::pin(publish.fuse());
-    tokio::select! {
-        () = &mut published => {}
-        () = core.state().lifecycle.wait_for(Lifecycle::serves_client_ports) => {}
-        outcome = serve::shutdown(&member.shutdown) => return outcome,
-    }
-    let tracer = serve::clients(&config, &tls, listeners.clients, &member, &pages, stopping)?;
-    stop.ready();
-    let (is_member, outcome) = loop {
-        tokio::select! {
-            () = stop.asked() => break (true, Ok(())),
-            outcome = serve::shutdown(&member.shutdown) => break (outcome.is_err(), outcome),
-            () = &mut published => {}
-        }
+    let is_removed = tokio::select! {
+        () = &mut published => false,
+        () = core.state().lifecycle.wait_for(Lifecycle::serves_client_ports) => false,
+        outcome = serve::shutdown(&member.shutdown) => outcome.map(|()| true)?,
     };
+    let (mut tracer, mut outcome) = (None, Ok(StopCause::Removed));
+    if !is_removed {
+        tracer = serve::clients(config, tls, listeners.clients, &member, &pages, stopping)?;
+        stop.serving();
+        let ready = async {
+            if let Some((self_join, marker)) = joining {
+                self_join.finish(&member.lifecycle, marker).await;
+            }
+            rusd_obs::systemd::notify("READY=1");
+        };
+        let mut ready = Box::pin(ready.fuse());
+        outcome = loop {
+            tokio::select! {
+                biased;
+                () = &mut ready => {}
+                () = stop.asked() => break Ok(StopCause::Signal),
+                outcome = serve::shutdown(&member.shutdown) => {
+                    break outcome.map(|()| StopCause::Removed);
+                }
+                () = &mut published => {}
+            }
+        };
+    }
     if let Err(error) = &outcome {
         tracing::error!(error, "stopping the member");
     }
     drop(published);
     member.lifecycle.report_stopping();
     member.serving.send_replace(false);
-    if is_member {
+    if outcome != Ok(StopCause::Removed) {
         core.cluster.transfer_before_stop().await;
     }
     let _ = stop_serving.send(true);
     pages.answered().await;
     core.transport.stop();
+    let activity = member.activity.clone();
     end(member, tracer, stop).await;
     if let Some(log) = activity.audit_log() {
         log.flush();

@@ -3,10 +3,11 @@
 use crate::actors::handle::LocalNode;
 use crate::actors::shutdown::{ShutdownHandle, ShutdownReason};
 use crate::gateway::{self, Gateway};
-use crate::grpc::port::Port;
+use crate::grpc::port::{Port, RejectCalls};
 use crate::grpc::traces::{self, Tracer};
 use crate::grpc::{self, GrpcOptions, Reads};
 use crate::http;
+use crate::http::waiting::WaitStatus;
 use crate::node::scrape::{self, Scrape};
 use crate::node::start::Member;
 use crate::v2http;
@@ -41,12 +42,14 @@ pub struct Tls {
 }
 
 /// Bound sockets with the URL each stands for.
+#[derive(Clone)]
 pub struct Listeners {
-    pub peer: Vec<(Url, Listener)>,
+    pub peer: Vec<(Url, Arc<Listener>)>,
     pub clients: ClientPorts,
-    pub metrics: Vec<(Url, Listener)>,
+    pub metrics: Vec<(Url, Arc<Listener>)>,
 }
 
+#[derive(Clone)]
 pub struct ClientPorts {
     /// gRPC, and HTTP unless [`ClientPorts::http`] has its own.
     pub client: Vec<ClientPort>,
@@ -54,8 +57,9 @@ pub struct ClientPorts {
 }
 
 /// One client port: `http://` and `https://` URLs of the same address share it.
+#[derive(Clone)]
 pub struct ClientPort {
-    pub listener: Listener,
+    pub listener: Arc<Listener>,
     pub address: String,
     pub plain: bool,
     pub tls: bool,
@@ -107,10 +111,12 @@ fn endpoint(
 
 /// Binds every port before anything else happens, as etcd does.
 pub fn bind(config: &Config) -> Result<Listeners, String> {
-    let one = |url: &Url| -> Result<Listener, String> {
-        listen::bind_with(url, config.socket_reuse_port).map_err(|error| error.to_string())
+    let one = |url: &Url| -> Result<Arc<Listener>, String> {
+        listen::bind_with(url, config.socket_reuse_port)
+            .map(Arc::new)
+            .map_err(|error| error.to_string())
     };
-    let each = |urls: &[Url]| -> Result<Vec<(Url, Listener)>, String> {
+    let each = |urls: &[Url]| -> Result<Vec<(Url, Arc<Listener>)>, String> {
         urls.iter().map(|url| Ok((url.clone(), one(url)?))).collect()
     };
     let shared = |urls: &[Url]| -> Result<Vec<ClientPort>, String> {
@@ -146,18 +152,54 @@ async fn stopped(mut stopping: watch::Receiver<bool>) {
     let _ = stopping.wait_for(|stop| *stop).await;
 }
 
-fn spawn(listener: Listener, options: ServeOptions, app: impl App, stop: watch::Receiver<bool>) {
+fn spawn(
+    listener: Arc<Listener>,
+    options: ServeOptions,
+    app: impl App,
+    stop: watch::Receiver<bool>,
+) {
     tokio::spawn(async move {
-        if let Err(error) = listen::serve(listener, options, app, stopped(stop)).await {
+        if let Err(error) = listen::serve_shared(listener, options, app, stopped(stop)).await {
             crate::actors::rt::fatal(&error.to_string());
         }
     });
 }
 
+fn options_for(url: &Url, tls: &Option<Arc<TlsInfo>>) -> ServeOptions {
+    let tls = tls.clone().filter(|_| url.is_tls());
+    ServeOptions { tls, plain: !url.is_tls(), ..ServeOptions::default() }
+}
+
+/// Serves all ports for a process that is no member of a cluster, until the result is dropped.
+#[must_use]
+pub fn waiting(
+    tls: &Tls,
+    listeners: &Listeners,
+    status: watch::Receiver<WaitStatus>,
+) -> watch::Sender<bool> {
+    let Listeners { peer, clients, metrics } = listeners.clone();
+    let (serving, pages) =
+        (watch::Sender::new(false), http::waiting::client_router(status.clone()));
+    for (url, listener) in peer {
+        let options = ServeOptions { peer: true, ..options_for(&url, &tls.peer) };
+        spawn(listener, options, http::waiting::peer_router(status.clone()), serving.subscribe());
+    }
+    for (url, listener) in metrics {
+        spawn(listener, options_for(&url, &tls.client), pages.clone(), serving.subscribe());
+    }
+    for port in clients.client.into_iter().chain(clients.http) {
+        let tls = tls.client.clone().filter(|_| port.tls);
+        let options = ServeOptions { tls, plain: port.plain, ..ServeOptions::default() };
+        let app = Port { calls: RejectCalls, pages: pages.clone() };
+        spawn(port.listener, options, app, serving.subscribe());
+    }
+    serving
+}
+
 /// Serves the peer ports.
 pub fn peers(
     tls: &Tls,
-    listeners: Vec<(Url, Listener)>,
+    listeners: Vec<(Url, Arc<Listener>)>,
     member: &Member,
     stopping: &watch::Receiver<bool>,
 ) {
@@ -175,12 +217,7 @@ pub fn peers(
     let own = stores.merge(disks).merge(samples);
     let app = core.transport.router().merge(pages).merge(own).fallback(http::not_found);
     for (url, listener) in listeners {
-        let options = ServeOptions {
-            tls: url.is_tls().then(|| tls.peer.clone()).flatten(),
-            plain: !url.is_tls(),
-            peer: true,
-            ..ServeOptions::default()
-        };
+        let options = ServeOptions { peer: true, ..options_for(&url, &tls.peer) };
         spawn(listener, options, app.clone(), stopping.clone());
     }
 }
@@ -238,18 +275,13 @@ impl Pages {
 /// for the other ports.
 pub fn metrics(
     tls: &Tls,
-    ports: Vec<(Url, Listener)>,
+    ports: Vec<(Url, Arc<Listener>)>,
     pages: &Pages,
     stopping: &watch::Receiver<bool>,
 ) {
     let app = http::metrics_router(pages.state.clone()).fallback(http::not_found);
     for (url, listener) in ports {
-        let options = ServeOptions {
-            tls: url.is_tls().then(|| tls.client.clone()).flatten(),
-            plain: !url.is_tls(),
-            ..ServeOptions::default()
-        };
-        spawn(listener, options, app.clone(), stopping.clone());
+        spawn(listener, options_for(&url, &tls.client), app.clone(), stopping.clone());
         tracing::info!(address = %url, "serving metrics");
     }
 }

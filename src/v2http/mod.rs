@@ -125,6 +125,9 @@ impl Api {
         let Ok(path) = form::unescaped(request.uri().path().as_bytes(), false) else {
             return Ok(plain(StatusCode::BAD_REQUEST, "400 Bad Request"));
         };
+        if let Some(phase) = self.node.state().lifecycle.get().join_phase() {
+            return Ok(failure(StatusCode::SERVICE_UNAVAILABLE, phase.description()));
+        }
         let call = Call::of(&request);
         if let Some(key) = below(&path, KEYS) {
             allow(&call.method, "HEAD,GET,PUT,POST,DELETE")?;

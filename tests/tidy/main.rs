@@ -96,6 +96,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("auto-compaction-mode", "auto_compaction"),
     ("auto-compaction-retention", "auto_compaction"),
     ("audit-log-exclude-prefixes", "audit_log"),
+    ("self-join", "may_found"),
     ("audit-log-reads", "audit_log"),
     ("audit-log-rotation-config-json", "audit_log"),
     ("log-outputs", "log"),
@@ -450,7 +451,7 @@ fn flags_are_what_the_table_says() {
             // Both sides of TLS share their fields' names, and other groups have short ones.
             None => flag.name.replace('-', "_"),
         };
-        let groups = ["peer_", "client_", "peer_cert_", "client_cert_", "discovery_"];
+        let groups = ["peer_", "client_", "peer_cert_", "client_cert_", "discovery_", "self_join_"];
         let plain = groups.iter().filter_map(|prefix| field.strip_prefix(prefix));
         let mut fields: Vec<&str> = plain.collect();
         fields.push(&field);

@@ -9,6 +9,7 @@ pub mod lifecycle;
 pub mod members;
 pub mod reconfig;
 pub mod record;
+pub mod self_join;
 pub mod space;
 pub mod state;
 pub mod v2;

@@ -7,7 +7,12 @@
 //! DEVIATION: etcd has no such states. It exits on a full disk, a lost log or an unreadable store,
 //! and keeps its clients waiting while its disk hangs.
 
+use crate::self_join::JoinPhase;
 use crate::space::{DiskState, Quorum};
+
+/// The name of the state of a member that has a [`Lifecycle::join_phase`]. It is no variant of
+/// [`State`], which programs match exhaustively; there it counts as [`State::Starting`].
+pub const JOINING: &str = "joining";
 
 /// What a member is doing. The order is that of precedence, for a member that is in several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,6 +166,7 @@ pub struct Lifecycle {
     quorum: Quorum,
     log: LogHealth,
     has_store: bool,
+    join_phase: Option<JoinPhase>,
 }
 
 impl Default for Lifecycle {
@@ -173,6 +179,7 @@ impl Default for Lifecycle {
             quorum: Quorum::Lost,
             log: LogHealth::default(),
             has_store: true,
+            join_phase: None,
         }
     }
 }
@@ -191,6 +198,18 @@ impl Lifecycle {
         }
     }
 
+    /// The lifecycle of a member that `--self-join` has brought to this phase, or past all.
+    #[must_use]
+    pub fn with_join_phase(self, join_phase: Option<JoinPhase>) -> Lifecycle {
+        Lifecycle { join_phase, ..self }
+    }
+
+    /// While there is one, the member is not ready. It follows the log by its [`Lifecycle::rules`],
+    /// but admits only diagnostic calls and those by which others join.
+    pub fn join_phase(self) -> Option<JoinPhase> {
+        self.join_phase
+    }
+
     /// Whether the member is in `state`, perhaps among others.
     pub fn is(self, state: State) -> bool {
         match state {
@@ -199,7 +218,7 @@ impl Lifecycle {
             State::Repairing => !self.has_store,
             State::DiskStalled => self.log.is_stalled,
             State::OutOfSpace => matches!(self.disk, DiskState::Full | DiskState::Exhausted),
-            State::Starting => !self.is_published,
+            State::Starting => !self.is_published || self.join_phase.is_some(),
             State::Serving => State::ALL.iter().all(|&other| other == state || !self.is(other)),
         }
     }
@@ -244,18 +263,21 @@ impl Lifecycle {
 
     /// Whether the member steers gRPC clients to the other members, since it cannot serve them.
     pub fn redirects_clients(self) -> bool {
-        self.quorum != Quorum::OnlyMember && !self.rules().replicated
+        // A member that awaits voters needs their calls.
+        let is_learner = self.join_phase.is_some_and(|phase| phase != JoinPhase::AwaitingVoters);
+        is_learner || self.quorum != Quorum::OnlyMember && !self.rules().replicated
     }
 
     /// Whether the client ports are served. As in etcd they wait for the member to publish itself,
     /// unless a fault keeps it from that: then probes and operators need them.
     pub fn serves_client_ports(self) -> bool {
-        self.is_published || !self.rules().replicated
+        self.is_published || self.join_phase.is_some() || !self.rules().replicated
     }
 
     /// The state for which readiness probes fail, if any.
     pub fn unready(self) -> Option<State> {
-        self.faults().next().or(self.is_stopping.then_some(State::Stopping))
+        let joining = self.join_phase.map(|_| State::Starting);
+        self.faults().next().or(self.is_stopping.then_some(State::Stopping)).or(joining)
     }
 }
 

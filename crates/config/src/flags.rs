@@ -457,6 +457,12 @@ pub const FLAGS: &[Flag] = &[
     f(BEYOND, "client-cert-allowed-cn", Texts, "", W, "Common names of which a client certificate must have one; etcd has only the key for it."),
     f(BEYOND, "feature-gates", Gates, "", W, "What etcd switches so since 3.6 instead of by experimental flags, as Name=true,Name=false."),
     f(BEYOND, "memory-limit", Memory, "0", W, "Memory for caches, requests and responses together; the keys come on top. Bytes, a size (512Mi, 1.5GB), or a percentage of what the control group or the machine has (0: 50%)."),
+    f(BEYOND, "self-join", Text, "", W, "With an empty data directory, join the members of --initial-cluster as a new member, in place of this one's former entry: join, or create, which also founds the cluster if all of them are empty."),
+    f(BEYOND, "self-join-cert-file", Text, "", W, "Client certificate for the membership calls of --self-join (empty: --client-cert-file, or else --cert-file)."),
+    f(BEYOND, "self-join-key-file", Text, "", W, "Key of --self-join-cert-file."),
+    f(BEYOND, "self-join-password-file", Text, "", W, "File with root's password, for the membership calls of --self-join. A cluster that is founded with it has authentication enabled."),
+    f(BEYOND, "self-join-snapshot", Text, "", W, "Snapshot file with which --self-join=create founds the cluster. It is read only then."),
+    f(BEYOND, "self-join-trusted-ca-file", Text, "", W, "CA of the other members' client URLs (empty: --trusted-ca-file)."),
     f(BEYOND, "etcd-version", Text, release::DEFAULT, W, "The etcd release to emulate: 3.5.N, 3.6.N or 3.7.N, or 3.5, 3.6 or 3.7 for the newest known one. Without the flag, RUSD_ETCD_VERSION sets it, or else ETCD_ETCD_VERSION. All three also apply with a configuration file."),
 
     legacy("cluster-active-size"), legacy("cluster-remove-delay"), legacy("cluster-sync-interval"),

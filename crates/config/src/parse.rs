@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::file;
 use super::flags::{self, FLAGS, Flag, Kind, USAGE, help};
 use super::govalue;
+use super::self_join::SelfJoinConfig;
 use super::settings::{ADVERTISE_UNSET, Config, ConfigError, DefaultHost};
 use super::startup_log;
 use super::values::Values;
@@ -28,20 +29,33 @@ pub enum ServerCommand {
     },
 }
 
-/// Reads the command line, whose first word is the program, and the environment.
+/// Reads the command line, whose first word is the program, and the environment. It rejects
+/// `--self-join`, which a [`Config`] cannot carry: see [`parse_with_self_join`].
 pub fn parse(
     args: &[String],
     env: &[(String, String)],
     default_host: DefaultHost<'_>,
 ) -> ServerCommand {
+    match parse_with_self_join(args, env, default_host) {
+        (command, None) => command,
+        (_, Some(_)) => exit("this program does not support --self-join\n".to_owned(), 1),
+    }
+}
+
+/// [`parse`], which also returns the settings of `--self-join` if the server is to run with it.
+pub fn parse_with_self_join(
+    args: &[String],
+    env: &[(String, String)],
+    default_host: DefaultHost<'_>,
+) -> (ServerCommand, Option<SelfJoinConfig>) {
     let words = args.get(1..).unwrap_or_default();
     let release = release_of(words, env);
     let minor = release.as_ref().map_or_else(|_| Release::default().minor(), Release::minor);
     let mut values = Values::of(minor);
     let junk = match read_flags(words, &mut values, |name| flags::find_in(minor, name)) {
         Ok(junk) => junk,
-        Err(Stop::Help) => return ServerCommand::Print(help(minor)),
-        Err(Stop::Bad(why)) => return exit(format!("{why}\n{USAGE}\n"), 2),
+        Err(Stop::Help) => return (ServerCommand::Print(help(minor)), None),
+        Err(Stop::Bad(why)) => return (exit(format!("{why}\n{USAGE}\n"), 2), None),
     };
     let mut notes = Vec::new();
     let outcome = match junk {
@@ -49,20 +63,20 @@ pub fn parse(
         None => match release {
             Err(why) => Err(ConfigError::Flags(why)),
             Ok(release) if values.bool("version") => {
-                return ServerCommand::Print(version(release.name()));
+                return (ServerCommand::Print(version(release.name())), None);
             }
             Ok(release) => configure(values, env, &mut notes, default_host)
-                .map(|config| Config { release, ..config }),
+                .map(|(config, self_join)| (Config { release, ..config }, self_join)),
         },
     };
     match outcome {
-        Ok(mut config) => {
+        Ok((mut config, self_join)) => {
             notes.push(running(args));
             notes.push(startup_log::identity(&config));
             config.startup_notes = notes;
-            ServerCommand::Serve(Box::new(config))
+            (ServerCommand::Serve(Box::new(config)), self_join)
         }
-        Err(refusal) => refuse(refusal, args, notes),
+        Err(refusal) => (refuse(refusal, args, notes), None),
     }
 }
 
@@ -192,7 +206,7 @@ fn configure(
     env: &[(String, String)],
     notes: &mut Vec<Note>,
     default_host: DefaultHost<'_>,
-) -> Result<Config, ConfigError> {
+) -> Result<(Config, Option<SelfJoinConfig>), ConfigError> {
     let variable = env.iter().find(|(name, _)| name == "ETCD_CONFIG_FILE");
     let path = match (values.text("config-file"), variable) {
         ("", Some((_, path))) => path.clone(),
@@ -210,7 +224,7 @@ fn configure(
             )
             .text("path", &path),
         );
-        return Ok(config);
+        return SelfJoinConfig::of(&from_file, &config).map(|self_join| (config, self_join));
     }
     read_env(env, &mut values, notes)?;
     for name in ["raft-read-timeout", "raft-write-timeout"] {
@@ -221,7 +235,7 @@ fn configure(
     }
     let config = Config::from_values(&values, notes, default_host)?;
     notes.extend(startup_log::without_effect(&values));
-    Ok(config)
+    SelfJoinConfig::of(&values, &config).map(|self_join| (config, self_join))
 }
 
 /// Sets flags from ETCD_*. As in etcd, a variable whose flag is also given ends the program.

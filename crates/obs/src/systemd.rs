@@ -24,6 +24,18 @@ const WORK_TICKS_MIN: u64 = 50;
 /// Set once the start is over. After that an extension would apply to another timeout.
 static HAS_STARTED: AtomicBool = AtomicBool::new(false);
 
+/// Set while the start waits on purpose, which a restart would not shorten.
+static IS_WAITING: AtomicBool = AtomicBool::new(false);
+
+/// Shows why the process waits in `systemctl status`, and extends the start's timeout meanwhile.
+pub fn set_waiting(reason: Option<&str>) {
+    IS_WAITING.store(reason.is_some(), Ordering::Relaxed);
+    if let Some(name) = socket_name() {
+        // A line end would begin another notification. `notify` reports a broken socket.
+        let _ = send(&name, &format!("STATUS={}", reason.unwrap_or_default().replace('\n', " ")));
+    }
+}
+
 /// Sends a state such as `READY=1`, if the process runs under systemd. A failure is only logged.
 /// The first call ends [`extend_start_timeout`].
 pub fn notify(state: &str) {
@@ -49,7 +61,7 @@ pub fn extend_start_timeout() {
             let now = Usage::now();
             idle_intervals = if now.has_worked_since(&before) { 0 } else { idle_intervals + 1 };
             before = now;
-            if idle_intervals <= IDLE_INTERVALS_MAX {
+            if idle_intervals <= IDLE_INTERVALS_MAX || IS_WAITING.load(Ordering::Relaxed) {
                 // `notify` reports a socket that does not work.
                 let _ = send(&name, &format!("EXTEND_TIMEOUT_USEC={}", EXTENSION.as_micros()));
             }

@@ -95,7 +95,7 @@ async fn get(
 }
 
 /// What the first URL answers that `read` makes sense of.
-async fn first<T>(
+pub(super) async fn first<T>(
     connector: &Connector,
     urls: &[Url],
     path: &str,

@@ -14,6 +14,7 @@ mod peer;
 mod pool;
 mod queue;
 mod receive;
+pub mod seed_probe;
 mod server;
 mod snapshot_stream;
 pub mod stores;

@@ -20,8 +20,8 @@ use std::sync::Arc;
 const BATCH_BYTES: usize = 1024 * 1024;
 
 /// Rows of the index and term that a file has reached.
-const CONSISTENT_INDEX: &[u8] = b"consistent_index";
-const TERM: &[u8] = b"term";
+pub(crate) const CONSISTENT_INDEX: &[u8] = b"consistent_index";
+pub(crate) const TERM: &[u8] = b"term";
 
 /// Why a file cannot be imported.
 #[derive(Debug, thiserror::Error)]

@@ -23,6 +23,7 @@ pub mod deprecated;
 pub mod engine;
 mod file_identity;
 mod files;
+pub mod founding;
 #[cfg(test)]
 mod fuzz;
 pub mod image;

@@ -158,3 +158,30 @@ impl LostEntryMarker {
         others.map(|other| self.path(other)).try_for_each(|path| remove_durably(&path))
     }
 }
+
+/// `member/rusd.joining`: `--self-join` has created this member, which has not served clients yet.
+/// It tells such a member from an operator's learner, and from a cluster that was scaled down.
+#[derive(Clone, Debug)]
+pub struct JoiningMarker {
+    path: PathBuf,
+}
+
+impl JoiningMarker {
+    pub fn of(member: &Path) -> JoiningMarker {
+        JoiningMarker { path: member.join("rusd.joining") }
+    }
+
+    pub fn exists(&self) -> bool {
+        self.path.exists()
+    }
+
+    /// Creates it, durably.
+    pub fn write(&self) -> io::Result<()> {
+        write_durably(&self.path, "")
+    }
+
+    /// Removes it, durably, if it is there.
+    pub fn remove(&self) -> io::Result<()> {
+        remove_durably(&self.path)
+    }
+}

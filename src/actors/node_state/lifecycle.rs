@@ -5,7 +5,7 @@
 
 use arc_swap::ArcSwap;
 use rusd_base::error::{Error, Result};
-use rusd_cluster::lifecycle::{CallKind, Event, Lifecycle, State};
+use rusd_cluster::lifecycle::{CallKind, Event, JOINING, Lifecycle, State};
 use rusd_obs::metrics::metrics;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -30,10 +30,15 @@ impl PublishedLifecycle {
 
     /// Applies an event. Returns whether it changed anything.
     pub(super) fn report(&self, event: Event) -> bool {
+        self.update(|lifecycle| lifecycle.after(event))
+    }
+
+    /// Applies a change of one fact. Returns whether it changed anything.
+    pub(super) fn update(&self, change: impl Fn(Lifecycle) -> Lifecycle) -> bool {
         let current = self.get();
-        current.after(event) != current
+        change(current) != current
             && self.changes.send_if_modified(|lifecycle| {
-                let before = std::mem::replace(lifecycle, lifecycle.after(event));
+                let before = std::mem::replace(lifecycle, change(*lifecycle));
                 self.current.store(Arc::new(*lifecycle));
                 export(*lifecycle);
                 log_faults(before, *lifecycle);
@@ -62,6 +67,8 @@ fn export(lifecycle: Lifecycle) {
     for state in State::ALL {
         metrics().member_state.with_label_values(&[state.name()]).set(lifecycle.is(state).into());
     }
+    let is_joining = lifecycle.join_phase().is_some();
+    metrics().member_state.with_label_values(&[JOINING]).set(is_joining.into());
 }
 
 fn log_faults(before: Lifecycle, after: Lifecycle) {

@@ -16,6 +16,7 @@ pub use store::PublishedStore;
 use rusd_base::error::{Error, Result};
 use rusd_base::ids::{ClusterId, MemberId};
 use rusd_cluster::lifecycle::{CallKind, Event, State};
+use rusd_cluster::self_join::JoinPhase;
 use std::marker::PhantomData;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -108,6 +109,11 @@ impl Publisher<PublishedLifecycle> {
         self.report(Event::Published);
     }
 
+    /// `--self-join` has reached this phase, or is over.
+    pub fn report_join(&self, phase: Option<JoinPhase>) {
+        self.lifecycle.update(|lifecycle| lifecycle.with_join_phase(phase));
+    }
+
     pub fn report_stopping(&self) {
         self.report(Event::Stop);
     }
@@ -160,7 +166,9 @@ impl NodeState {
             (State::Repairing, Some(reason)) => format!("{}: {reason}", state.description()),
             _ => state.description().to_owned(),
         };
-        self.lifecycle.get().faults().map(explain).collect()
+        let lifecycle = self.lifecycle.get();
+        let joining = lifecycle.join_phase().map(|phase| phase.description().to_owned());
+        lifecycle.faults().map(explain).chain(joining).collect()
     }
 
     /// Whether this member's disk has too little space for puts.

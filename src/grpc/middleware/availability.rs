@@ -3,7 +3,7 @@
 use crate::actors::handle::{NodeHandle, NodeState};
 use http::{HeaderMap, HeaderName};
 use rusd_base::error::Error;
-use rusd_cluster::lifecycle::{CallKind, Lifecycle, State};
+use rusd_cluster::lifecycle::{CallKind, JOINING, Lifecycle, State};
 use rusd_pb::methods::Method;
 use std::time::Duration;
 use tonic::Status;
@@ -65,6 +65,22 @@ pub(super) fn admit(
         false => Error::Unhealthy.into(),
     };
     Err(with_state(status, lifecycle))
+}
+
+/// Whether a member that is still joining admits a call. Others join by the same calls.
+pub(super) fn is_served_while_joining(method: &Method, lifecycle: Lifecycle) -> bool {
+    let is_membership = method.service == "etcdserverpb.Cluster" || method.name == "Authenticate";
+    kind_of(method) == CallKind::Diagnostic || is_membership && !lifecycle.redirects_clients()
+}
+
+/// The status for a call that a joining member rejects before it has any effect.
+pub(super) fn joining_status(headers: &HeaderMap) -> Status {
+    let mut status = match headers.contains_key(&CLIENT_API_VERSION) {
+        true => Status::unavailable(NOT_DELIVERED),
+        false => Error::Unhealthy.into(),
+    };
+    status.metadata_mut().insert(STATE_TRAILER, MetadataValue::from_static(JOINING));
+    status
 }
 
 /// Returns the status that ends an open stream, once the member stops serving its kind.

@@ -130,6 +130,11 @@ pub async fn run_call<B, F: Future<Output = Response<Body>>>(
     response.map(|body| ResponseBody::new(body, call, interrupts))
 }
 
+/// The response to every call at a process that is no member of a cluster.
+pub(crate) fn reject_while_waiting(headers: &HeaderMap) -> Response<ResponseBody> {
+    reject(availability::joining_status(headers))
+}
+
 fn reject(status: Status) -> Response<ResponseBody> {
     let mut response = status.into_http();
     wire::end_in(response.headers_mut());
@@ -145,6 +150,10 @@ fn check(
     lifecycle: Lifecycle,
     headers: &HeaderMap,
 ) -> Result<(), Status> {
+    if lifecycle.join_phase().is_some() && !availability::is_served_while_joining(method, lifecycle)
+    {
+        return Err(availability::joining_status(headers));
+    }
     let raft = context.node.raft_status();
     if raft.is_learner && !served_by_learner(method) {
         return Err(Error::NotSupportedForLearner.into());

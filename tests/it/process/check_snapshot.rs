@@ -4,7 +4,7 @@ use super::command::rusd;
 use super::daemon::single;
 use ring::digest::{SHA256, digest};
 
-fn with_checksum(database: &[u8]) -> Vec<u8> {
+pub(super) fn with_checksum(database: &[u8]) -> Vec<u8> {
     [database, digest(&SHA256, database).as_ref()].concat()
 }
 

@@ -47,6 +47,7 @@ mod refusals;
 mod release;
 mod restart;
 mod s3_mock;
+mod self_join;
 mod self_repair;
 mod settings;
 mod snapshot;

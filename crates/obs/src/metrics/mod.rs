@@ -305,6 +305,7 @@ table! {
     store_disputed_index: IntGauge = "rusd_store_disputed_index", "Entry that has done something else on another member, while it is open who is right; otherwise 0.";
     store_differences: IntCounter = "rusd_store_differences_total", "Times that an entry had done something else on another member.";
     member_state: IntGaugeVec = "rusd_member_state", "1 for each state of its lifecycle that the member is in.", labels["state"];
+    self_join_waiting: IntGaugeVec = "rusd_self_join_waiting", "1 for the reason why a member with --self-join does not serve yet.", labels["reason"];
     disk_full: IntGauge = "rusd_disk_full", "1 while this member's disk is full, or too full for the snapshot that it needs.";
     store_damaged: IntGauge = "rusd_store_damaged", "1 while the store is known to be damaged or wrong.";
     store_exchanges: IntCounter = "rusd_store_exchanges_total", "Stores that were given up, and replaced by another member's.";

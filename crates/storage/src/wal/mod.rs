@@ -44,7 +44,7 @@ pub use release::{MissingSegment, Released, Trimmer};
 
 /// Preallocated size of a segment; the one that passes it is cut (etcd v3.5.17
 /// `server/wal/wal.go` SegmentSizeBytes).
-const SEGMENT_BYTES: u64 = 64 * 1000 * 1000;
+pub const SEGMENT_BYTES: u64 = 64 * 1000 * 1000;
 /// A sync that takes longer is logged (etcd v3.5.17 `server/wal/wal.go` warnSyncDuration).
 const SLOW_SYNC: Duration = Duration::from_secs(1);
 /// Buffer capacity that is kept from one save to the next.
@@ -163,6 +163,14 @@ impl Wal {
     /// be a mount, or have files of others, which stay.
     pub fn create(dir: &Path, metadata: Metadata) -> Result<Wal, WalError> {
         Self::create_sized(dir, metadata, SEGMENT_BYTES)
+    }
+
+    /// Moves a new log, which has only its first segment, to a directory without one.
+    pub(crate) fn move_new(self, to: &Path) -> Result<(), WalError> {
+        assert_eq!(self.tail.seq, 0, "only one file can be moved atomically");
+        sync_watermark::forget(to)?;
+        std::fs::rename(&self.tail.path, to.join(segment_name(0, 0))).map_err(io(to))?;
+        sync_dir(to).and_then(|_| sync_dir(&to.join(".."))).map(drop)
     }
 
     fn create_sized(dir: &Path, metadata: Metadata, segment_bytes: u64) -> Result<Wal, WalError> {

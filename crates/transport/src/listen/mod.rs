@@ -126,6 +126,16 @@ pub async fn serve(
     app: impl App,
     shutdown: impl Future<Output = ()> + Send,
 ) -> io::Result<()> {
+    serve_shared(Arc::new(listener), options, app, shutdown).await
+}
+
+/// [`serve`] on a socket that stays bound while it has another owner, who may serve it next.
+pub async fn serve_shared(
+    listener: Arc<Listener>,
+    options: ServeOptions,
+    app: impl App,
+    shutdown: impl Future<Output = ()> + Send,
+) -> io::Result<()> {
     let (stop, stopping) = watch::channel(false);
     let tls = match &options.tls {
         Some(info) if info.is_empty() => {

@@ -1,0 +1,53 @@
+//! The endpoints of a process that is no member of a cluster, and waits (`--self-join`).
+
+use crate::http::{client, health, text::query};
+use axum::extract::State;
+use axum::http::{StatusCode, Uri};
+use axum::routing::get;
+use axum::{Router, response::Response};
+use rusd_cluster::self_join::{EmptyReport, WaitReason};
+use rusd_rafthttp::seed_probe::EMPTY_PATH;
+use rusd_transport::response::{failure, plain, typed};
+use tokio::sync::watch;
+
+/// What a waiting process tells its probes and its peers.
+#[derive(Clone, Debug)]
+pub struct WaitStatus {
+    pub reason: WaitReason,
+    /// `None` unless the data directory is known to be empty.
+    pub report: Option<EmptyReport>,
+}
+
+type Status = State<watch::Receiver<WaitStatus>>;
+
+/// For the client and metrics ports: liveness probes pass, and all else gets 503 with the reason.
+pub fn client_router(status: watch::Receiver<WaitStatus>) -> Router {
+    let alive = get(async || plain(StatusCode::OK, "ok\n"));
+    Router::new()
+        .route("/metrics", get(async || client::page(&|| ())))
+        .route("/health", get(health))
+        .route("/livez", alive.clone())
+        .route("/livez/serializable_read", alive)
+        .fallback(unavailable)
+        .with_state(status)
+}
+
+/// For the peer ports. Peers take the 503 on their streams for a member that is down.
+pub fn peer_router(status: watch::Receiver<WaitStatus>) -> Router {
+    Router::new().route(EMPTY_PATH, get(empty)).fallback(unavailable).with_state(status)
+}
+
+async fn unavailable(status: Status) -> Response {
+    failure(StatusCode::SERVICE_UNAVAILABLE, &status.borrow().reason.to_string())
+}
+
+async fn health(status: Status, uri: Uri) -> Response {
+    let is_liveness = query(uri.query(), "serializable").first().is_some_and(|it| it == "true");
+    health::answer((!is_liveness).then(|| status.borrow().reason.to_string()))
+}
+
+async fn empty(status: Status) -> Response {
+    let Some(report) = status.borrow().report.clone() else { return unavailable(status).await };
+    let body = serde_json::to_string(&report).expect("a report serialises");
+    typed(StatusCode::OK, "application/json", body)
+}
