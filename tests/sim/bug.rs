@@ -24,6 +24,8 @@ pub const BUGS: &[Bug] = &[
     Bug::LeasesNotRestored,
     Bug::FullNoticeSentOnce,
     Bug::RevokesForgotten,
+    Bug::WithoutSelfJoin,
+    Bug::FounderServesAlone,
 ];
 
 /// What is wrong.
@@ -75,4 +77,8 @@ pub enum Bug {
     FullNoticeSentOnce,
     /// A LeaseKeeper that was restarted renews a lease whose revoke is still on its way.
     RevokesForgotten,
+    /// A wiped member whose peers are down starts under its old ID, as without `--self-join`.
+    WithoutSelfJoin,
+    /// A founder serves clients before a majority of the seeds vote.
+    FounderServesAlone,
 }

@@ -13,7 +13,7 @@ mod users;
 mod world;
 
 use bug::{BUGS, Bug};
-use plan::{DAMAGE_FROM, LIFECYCLE_FROM, Plan};
+use plan::{DAMAGE_FROM, LIFECYCLE_FROM, Plan, WIPES_FROM};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -104,7 +104,8 @@ fn no_seed_violates_anything() {
     let total = play(first, count, bug).unwrap();
     eprint(&format!("0 violations: {total:?}"));
     if count >= SEEDS && bug.is_none() {
-        assert_happened(&total, "writes, reads, events, expired, removed, permitted, refused");
+        assert_happened(&total, "writes, reads, events, expired, permitted, refused");
+        assert_happened(&total, if first < WIPES_FROM { "removed" } else { "wiped, joined" });
         assert_happened(&total, "crashes, installed");
     }
 }
@@ -286,4 +287,21 @@ fn a_notice_of_a_full_disk_that_is_not_repeated_is_found() {
 #[test]
 fn revokes_that_a_restarted_lease_keeper_forgets_are_found() {
     finds(Bug::RevokesForgotten, 461, |_| true, &["before its time"]);
+}
+
+#[test]
+fn self_join_keeps_the_invariants_when_volumes_are_lost() {
+    let total = play(WIPES_FROM, SEEDS, None).unwrap();
+    assert_happened(&total, "founded, joined, wiped, wiped while joining, quorum lost");
+}
+
+#[test]
+fn a_wipe_without_self_join_loses_committed_entries() {
+    finds(Bug::WithoutSelfJoin, WIPES_FROM, |_| true, &["leader completeness"]);
+}
+
+#[test]
+fn a_founder_that_serves_alone_is_found() {
+    let loses_founder = |plan: Plan| plan.starts_empty && !plan.spares_quorum;
+    finds(Bug::FounderServesAlone, WIPES_FROM + 257, loses_founder, &["lost write"]);
 }

@@ -8,6 +8,8 @@ const SALT: u64 = 0x70_6c_61_6e;
 pub const DAMAGE_FROM: u64 = 1_000_000;
 /// From this seed on they run out of space or are rolled back instead.
 pub const LIFECYCLE_FROM: u64 = 2_000_000;
+/// From this seed on members run with `--self-join`, and lose their volumes instead.
+pub const WIPES_FROM: u64 = 3_000_000;
 
 /// See the module.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +36,12 @@ pub struct Plan {
     pub damage: bool,
     /// Disks run out of space, and logs are rolled back.
     pub lifecycle: bool,
+    /// Volumes are lost.
+    pub wipes: bool,
+    /// With wipes: there is no cluster at first.
+    pub starts_empty: bool,
+    /// With wipes: none takes a voter that the quorum needs at that moment.
+    pub spares_quorum: bool,
 }
 
 impl Plan {
@@ -41,18 +49,22 @@ impl Plan {
     pub fn of(seed: u64) -> Plan {
         let mut chance = TestRng::new(mix(seed ^ SALT));
         let damage = (DAMAGE_FROM..LIFECYCLE_FROM).contains(&seed);
+        let wipes = seed >= WIPES_FROM;
         Plan {
             damage,
-            lifecycle: seed >= LIFECYCLE_FROM,
-            founders: [if damage { 3 } else { 1 }, 3, 3, 3, 5][chance.below(5) as usize],
+            wipes,
+            lifecycle: seed >= LIFECYCLE_FROM && !wipes,
+            founders: [if damage || wipes { 3 } else { 1 }, 3, 3, 3, 5][chance.below(5) as usize],
             snapshots: chance.one_in(4),
-            churn: chance.one_in(3),
+            churn: chance.one_in(3) && !wipes,
             strict: chance.one_in(2),
             users: chance.one_in(3),
             jumps: chance.one_in(8),
             ties: chance.one_in(3),
             gathers: chance.one_in(6),
             lease_checkpoints: chance.one_in(3),
+            starts_empty: wipes && chance.one_in(2),
+            spares_quorum: wipes && !chance.one_in(4),
         }
     }
 }

@@ -64,7 +64,7 @@ pub struct Process {
     disks: server::ClusterDisks,
     /// Since when each reachable peer has been so.
     connected: BTreeMap<u64, Instant>,
-    lifecycle: server::Publisher<server::PublishedLifecycle>,
+    pub lifecycle: server::Publisher<server::PublishedLifecycle>,
     facts: Facts,
     ticks: u64,
     restarts: u64,
@@ -153,11 +153,11 @@ impl Process {
         let late = self.ports.chance.below(TIMER_LATE_MAX);
         self.runtime.post_after(self.raft.until_tick().as_micros() as u64 + late, Task::RaftTimer);
         self.ticks += 1;
-        match self.members().get(MemberId(self.facts.id)).map(|own| own.is_started()) {
-            Some(true) => self.lifecycle.report_started(),
-            Some(false) if self.ticks % PUBLISH_TICKS == 1 => {
+        match self.members().get(MemberId(self.facts.id)) {
+            Some(own) if own.is_started() => self.lifecycle.report_started(),
+            Some(own) if self.ticks % PUBLISH_TICKS == 1 => {
                 let id = MemberId(self.facts.id);
-                self.handle.submit_v2(publish_request(id, &format!("m{}", id.0), &[]));
+                self.handle.submit_v2(publish_request(id, &own.peer_urls[0], &[]));
             }
             _ => {}
         }

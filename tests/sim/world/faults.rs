@@ -23,6 +23,11 @@ impl World {
         self.after(next, Event::Fault);
         let there = self.nodes.iter().filter(|(_, node)| !node.gone);
         let ids: Vec<u64> = there.map(|(id, _)| *id).collect();
+        if self.plan.wipes && (ids.is_empty() || self.chance.one_in(3)) {
+            let host = 1 + self.chance.below(self.plan.founders);
+            self.wipe(host);
+            return Ok(());
+        }
         let leads =
             |id: &u64| self.process(*id).is_some_and(|process| process.standing().is_leader);
         let leader = ids.iter().copied().find(leads);
@@ -42,7 +47,10 @@ impl World {
                 // All lose power at once.
                 ids.iter().for_each(|id| self.crash(*id));
             }
-            3 | 4 => self.net.change(&ids, &mut self.chance),
+            3 | 4 => {
+                let all = Vec::from_iter(ids.into_iter().chain(self.empty_host_addresses()));
+                self.net.change(&all, &mut self.chance);
+            }
             5 => self.net.heal(),
             6 | 12 => {
                 let pause = self.chance.between(10_000, 6_000_000);
@@ -179,7 +187,8 @@ impl World {
         }
         self.checks.members.begins(id, applied, &members)?;
         self.checks.durable.starts(id, applied);
-        self.with(id, Process::begin)
+        self.with(id, Process::begin)?;
+        self.finish_join(id)
     }
 
     pub(super) fn heal(&mut self) -> Check {

@@ -12,7 +12,7 @@ use rusd_pb::raftpb::ConfChange;
 use std::collections::BTreeSet;
 
 /// Bit of the ids of what the operator asks for.
-const OPERATORS: u64 = 1 << 62;
+pub(super) const OPERATORS: u64 = 1 << 62;
 /// Pause between changes at most, in microseconds.
 const PAUSE_MAX: u64 = 2_000_000;
 /// The fewer members there are below this, the more often one is added.
@@ -86,11 +86,11 @@ impl World {
         self.allows(allowed).then(|| (leader, members::promote_change(MemberId(learner))))
     }
 
-    fn allows(&self, rule: rusd_base::error::Result<()>) -> bool {
+    pub(super) fn allows(&self, rule: rusd_base::error::Result<()>) -> bool {
         rule.is_ok() || !self.plan.strict
     }
 
-    fn reach(&self, from: u64, to: MemberId) -> Reach {
+    pub(super) fn reach(&self, from: u64, to: MemberId) -> Reach {
         let there = from == to.0 || self.process(to.0).is_some() && self.net.connects(from, to.0);
         if there { Reach::Connected } else { Reach::Down }
     }
@@ -105,7 +105,7 @@ impl World {
     pub(super) fn members_changed(&mut self, change: &PeerChange) {
         let PeerChange::Add(member) = change else { return };
         let id = member.id;
-        if self.nodes.contains_key(&id) {
+        if self.nodes.contains_key(&id) || self.plan.wipes {
             return;
         }
         self.nodes.insert(id, Node::default());

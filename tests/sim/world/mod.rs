@@ -7,10 +7,13 @@ mod healing;
 mod history;
 mod lifecycle;
 mod members;
+mod self_join;
 mod tasks;
 mod watchers;
+mod wipes;
 
 use self::calls::Response;
+use self::self_join::{Host, JoinStep};
 use crate::bug::Bug;
 use crate::clients::{CLIENTS, Clients};
 use crate::clock::Clock;
@@ -59,6 +62,12 @@ enum Event {
     /// Somebody wants a change of members.
     Operate,
     Watch(u64),
+    /// A host loses its volume.
+    Wipe(u64),
+    /// A process starts on a host's empty volume.
+    StartHost(u64),
+    /// The next step of the process with this nonce on a host.
+    Join(u64, u64, JoinStep),
 }
 
 #[derive(Default)]
@@ -87,7 +96,9 @@ struct Node {
     clock: Clock,
     /// It has begun a log; until then it has to ask others who the members are.
     joined: bool,
-    /// It was removed, and has ended for good.
+    /// The marker of a member that `--self-join` has created.
+    is_joining: bool,
+    /// It was removed or wiped, and has ended for good.
     gone: bool,
     /// When one that was removed, and is still needed, asks again whether it may go.
     asks_again_at: u64,
@@ -117,6 +128,8 @@ pub struct World {
     events: BTreeMap<(u64, u64), Box<Event>>,
     sequence: u64,
     nodes: BTreeMap<u64, Node>,
+    /// Only in the seeds with wipes.
+    hosts: BTreeMap<u64, Host>,
     net: Net,
     clients: Clients,
     checks: Invariants,
@@ -173,7 +186,8 @@ fn play(mut world: World) -> Report {
 
 impl World {
     fn new(seed: u64, bug: Option<Bug>) -> World {
-        let plan = Plan::of(seed);
+        let mut plan = Plan::of(seed);
+        plan.starts_empty &= bug != Some(Bug::WithoutSelfJoin);
         let founder = |id| {
             let disk = Disk::default();
             found(&disk, plan.founders);
@@ -190,6 +204,7 @@ impl World {
             events: BTreeMap::new(),
             sequence: 0,
             nodes: (1..=plan.founders).map(founder).collect(),
+            hosts: BTreeMap::new(),
             net: Net::default(),
             checks: Invariants::default(),
             calls: BTreeMap::new(),
@@ -227,6 +242,9 @@ impl World {
     }
 
     fn run(&mut self) -> Check {
+        if self.plan.wipes {
+            self.create_hosts();
+        }
         let ids: Vec<u64> = self.nodes.keys().copied().collect();
         for id in ids {
             let first = self.chance.below(if self.plan.ties { TICK / 10 } else { TICK });
@@ -247,6 +265,11 @@ impl World {
         self.heal()?;
         self.keep_disks_full()?;
         self.until(UNSAFE_PHASE + SAFE_PHASE)?;
+        if self.plan.wipes && self.is_quorum_lost() {
+            self.count("quorum lost");
+            return Ok(());
+        }
+        self.check_hosts()?;
         self.end()
     }
 
@@ -281,6 +304,9 @@ impl World {
             Event::Start(id) => self.start(id)?,
             Event::Operate => self.operate()?,
             Event::Watch(watcher) => self.watch(watcher)?,
+            Event::Wipe(host) => self.wipe(host),
+            Event::StartHost(host) => self.start_host(host),
+            Event::Join(host, nonce, step) => self.join_step(host, nonce, step)?,
         }
         Ok(())
     }
@@ -295,6 +321,7 @@ impl World {
             self.post(id, Task::Raft(ToRaft::Refused(leader)));
         }
         self.check_disk(id)?;
+        self.finish_join(id)?;
         self.look_after_store(id)
     }
 

@@ -2,6 +2,7 @@
 
 use super::lifecycle::LOG_BEHIND;
 use super::{Event, Node, World};
+use crate::bug::Bug;
 use crate::disk::State;
 use crate::invariants::Check;
 use crate::member::{Conditions, Process, SAVE_FAILED, Task, Thread};
@@ -130,6 +131,9 @@ impl World {
             Err(error) if error == SAVE_FAILED => self.crash(id),
             Err(error) if self.plan.lifecycle && error.contains(LOG_BEHIND) => {
                 self.exit_behind(id)?
+            }
+            Err(error) if self.bug == Some(Bug::WithoutSelfJoin) && error.contains(LOG_BEHIND) => {
+                self.crash(id)
             }
             Ok(_) if after.is_leader && (!before.is_leader || before.term != after.term) => {
                 return self.elected(id, after.term, last_entry).and(result);

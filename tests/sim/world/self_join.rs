@@ -1,0 +1,247 @@
+//! Hosts that run with `--self-join`. The decisions are the server's; the probes and membership
+//! calls of `src/node/self_join` are events here, which the network may delay or lose.
+
+use super::members::OPERATORS;
+use super::{Event, Node, World};
+use crate::bug::Bug;
+use crate::invariants::Check;
+use crate::member::found;
+use futures_util::FutureExt as _;
+use rusd_base::ids::{ClusterId, MemberId};
+use rusd_cluster::members::{self, Member};
+use rusd_cluster::reconfig;
+use rusd_cluster::self_join::{EmptyMember, JoinChange, JoinPhase, ProbeOutcome, SeedState};
+use rusd_pb::raftpb::ConfChange;
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+/// The network knows a host without a member by its number plus this.
+const HOST_ADDRESSES: u64 = 10_000;
+/// The pause between attempts, and between two checks for a response, in microseconds.
+const RETRY_PAUSE: u64 = 200_000;
+const POLL_PAUSE: u64 = 10_000;
+
+/// What runs on a host, and what its volume holds.
+pub(super) enum Host {
+    /// Nothing, and nothing.
+    Down,
+    Empty(EmptyMember),
+    /// The volume has the data of the node with this ID, which may be down.
+    Member(u64),
+}
+
+/// The next thing that the process on an empty volume does.
+pub(super) enum JoinStep {
+    /// Probes the next seed, after those with these states.
+    Probe(Vec<SeedState>),
+    /// Waits for the response to a call at a member.
+    Await(u64, JoinCall, oneshot::Receiver<Vec<Member>>),
+    /// Acts on that response, which has crossed the network.
+    Receive(u64, JoinCall, Vec<Member>),
+}
+
+pub(super) enum JoinCall {
+    List,
+    Remove,
+    Add(u64),
+}
+
+/// A host's peer URL, which is also its name.
+fn url(host: u64) -> String {
+    format!("http://host-{host}:2380")
+}
+
+impl World {
+    /// The hosts without a member, as the network knows them.
+    pub(super) fn empty_host_addresses(&self) -> impl Iterator<Item = u64> {
+        let empty = self.hosts.iter().filter(|(_, host)| !matches!(host, Host::Member(_)));
+        empty.map(|(host, _)| HOST_ADDRESSES + host)
+    }
+
+    pub(super) fn start_host(&mut self, host: u64) {
+        if !matches!(self.hosts[&host], Host::Down) {
+            return;
+        }
+        let seeds = self.hosts.keys().map(|host| (url(*host), vec![url(*host)])).collect();
+        let nonce = self.chance.below(u64::MAX);
+        self.hosts.insert(host, Host::Empty(EmptyMember::new(&url(host), seeds, "", true, nonce)));
+        self.after(1, Event::Join(host, nonce, JoinStep::Probe(Vec::new())));
+    }
+
+    fn empty_member(&mut self, host: u64) -> Option<&mut EmptyMember> {
+        let Some(Host::Empty(own)) = self.hosts.get_mut(&host) else { return None };
+        Some(own)
+    }
+
+    /// Runs a step, if the process with this nonce still runs. After a failure it starts over.
+    pub(super) fn join_step(&mut self, host: u64, nonce: u64, step: JoinStep) -> Check {
+        if self.empty_member(host).is_none_or(|own| own.report().nonce != nonce) {
+            return Ok(());
+        }
+        let next = match step {
+            JoinStep::Probe(round) => self.probe(host, round)?,
+            JoinStep::Await(at, call, mut response) => match response.try_recv() {
+                Ok(members) => {
+                    self.latency(host, at).map(|it| (it, JoinStep::Receive(at, call, members)))
+                }
+                Err(TryRecvError::Empty) => Some((POLL_PAUSE, JoinStep::Await(at, call, response))),
+                Err(TryRecvError::Closed) => None,
+            },
+            JoinStep::Receive(at, call, members) => self.on_response(host, at, call, &members)?,
+        };
+        let (delay, step) = next.unwrap_or((RETRY_PAUSE, JoinStep::Probe(Vec::new())));
+        self.after(delay, Event::Join(host, nonce, step));
+        Ok(())
+    }
+
+    /// How long a response takes to an empty host. `None` if it is lost.
+    fn latency(&mut self, host: u64, from: u64) -> Option<u64> {
+        let to = HOST_ADDRESSES + host;
+        let arrival = self.net.arrivals(from, to, &mut self.chance).first().copied();
+        arrival.filter(|_| self.net.connects(from, to))
+    }
+
+    fn probe(&mut self, host: u64, mut round: Vec<SeedState>) -> Result<Next, String> {
+        if let Some((seed, other)) = self.hosts.iter().filter(|it| *it.0 != host).nth(round.len()) {
+            let response = match other {
+                Host::Empty(other) => {
+                    Some((HOST_ADDRESSES + seed, SeedState::Empty(other.report().clone())))
+                }
+                Host::Member(id) if self.is_awake(*id) => self.process(*id).map(|it| {
+                    (
+                        *id,
+                        SeedState::InCluster(ClusterId(1), it.members().iter().cloned().collect()),
+                    )
+                }),
+                Host::Member(_) | Host::Down => None,
+            };
+            let arrived = response.and_then(|(from, it)| Some((self.latency(host, from)?, it)));
+            let (delay, state) = arrived.unwrap_or((POLL_PAUSE, SeedState::Silent(String::new())));
+            round.push(state);
+            return Ok(Some((delay, JoinStep::Probe(round))));
+        }
+        match self.empty_member(host).expect("it probes").after_probes(&round) {
+            ProbeOutcome::Wait(reason) => self.count(reason.label()),
+            ProbeOutcome::Found if self.nodes.is_empty() => {
+                self.count("founded");
+                let node = Node { joined: true, ..Node::default() };
+                found(&node.disk, 1);
+                self.begin_member(host, 1, node);
+            }
+            ProbeOutcome::Found => self.check_second_founding()?,
+            ProbeOutcome::Join(_, contacts) => {
+                let up = contacts.iter().map(|it| it.id).filter(|id| self.is_awake(*id));
+                if let Some(at) = self.any_of(&Vec::from_iter(up)) {
+                    return self.call_from_host(host, at, JoinCall::List, None);
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn on_response(
+        &mut self,
+        host: u64,
+        at: u64,
+        call: JoinCall,
+        listed: &[Member],
+    ) -> Result<Next, String> {
+        let own = self.empty_member(host).expect("it has called");
+        let change = match call {
+            JoinCall::List => own.next_change(listed).map_err(|reason| reason.to_string())?,
+            JoinCall::Remove => JoinChange::AddLearner,
+            JoinCall::Add(id) => {
+                self.begin_member(host, id, Node::default());
+                return Ok(None);
+            }
+        };
+        self.newest_member += 1;
+        let Some(table) = self.process(at).map(|it| it.members()) else { return Ok(None) };
+        let reach = |id| self.reach(at, id);
+        let (rule, call, change) = match change {
+            JoinChange::Remove(id) => {
+                if self.nodes.get(&id.0).is_some_and(|node| !node.gone) {
+                    return Err(format!("self-join: host {host} removes {id}, which has data"));
+                }
+                (
+                    reconfig::may_remove(table, id, reach),
+                    JoinCall::Remove,
+                    members::remove_change(id),
+                )
+            }
+            JoinChange::AddLearner => {
+                let (id, peer_urls) = (self.newest_member, vec![url(host)]);
+                let learner = Member { id, peer_urls, is_learner: true, ..Member::default() };
+                (
+                    reconfig::may_add(table, true, reach),
+                    JoinCall::Add(id),
+                    members::add_change(&learner),
+                )
+            }
+        };
+        if self.allows(rule) { self.call_from_host(host, at, call, Some(change)) } else { Ok(None) }
+    }
+
+    fn call_from_host(
+        &mut self,
+        host: u64,
+        at: u64,
+        call: JoinCall,
+        change: Option<ConfChange>,
+    ) -> Result<Next, String> {
+        if !self.net.connects(HOST_ADDRESSES + host, at) {
+            return Ok(None);
+        }
+        Ok(Some((POLL_PAUSE, JoinStep::Await(at, call, self.membership_call(at, change)?))))
+    }
+
+    /// Makes a change, or else a linearizable read. The call goes on if its caller is wiped.
+    fn membership_call(
+        &mut self,
+        at: u64,
+        change: Option<ConfChange>,
+    ) -> Result<oneshot::Receiver<Vec<Member>>, String> {
+        let raft = self.process(at).expect("it is called").handle.clone();
+        let (respond, response) = oneshot::channel();
+        let call = async move {
+            match change {
+                Some(change) => drop(raft.change_members(change).await.ok()?),
+                None => raft.linearizable_read().await.ok()?,
+            }
+            let _ = respond.send(raft.state().store.members().iter().cloned().collect());
+            None
+        };
+        self.changes += 1;
+        self.call(OPERATORS | self.changes, at, call.boxed_local()).map(|()| response)
+    }
+
+    fn begin_member(&mut self, host: u64, id: u64, node: Node) {
+        self.say(|| format!("host {host} becomes member {id}"));
+        self.hosts.insert(host, Host::Member(id));
+        self.nodes.insert(id, Node { is_joining: true, ..node });
+        self.after(1, Event::Start(id));
+        self.after(2, Event::Tick(id));
+        self.disturb_join(host);
+    }
+
+    /// Publishes the phase of a running member that is new, and requests its promotion when due.
+    pub(super) fn finish_join(&mut self, id: u64) -> Check {
+        let Some(process) = self.process(id).filter(|_| self.nodes[&id].is_joining) else {
+            return Ok(());
+        };
+        let seeds = if self.bug == Some(Bug::FounderServesAlone) { 1 } else { self.hosts.len() };
+        let phase = JoinPhase::of(MemberId(id), process.members(), seeds);
+        process.lifecycle.report_join(phase);
+        let leader = process.standing().leader.0;
+        let is_reachable = self.is_awake(leader) && self.net.connects(id, leader);
+        if phase.is_none() {
+            self.node(id).is_joining = false;
+            self.count("joined");
+        } else if phase == Some(JoinPhase::Promoting) && is_reachable && self.chance.one_in(2) {
+            self.membership_call(leader, Some(members::promote_change(MemberId(id))))?;
+        }
+        Ok(())
+    }
+}
+
+/// A step and the delay before it. `None` if the attempt is over.
+type Next = Option<(u64, JoinStep)>;
