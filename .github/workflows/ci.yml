@@ -72,9 +72,10 @@ jobs:
               make swap-test
               make e2e-run NAME=heal
               make sim SEEDS=2000
+              make sim SEED=3000000 SEEDS=2000
               make fuzz SECONDS=60
-              as_root make random-ops SEEDS=200
               as_root scripts/setup.sh versus SEEDS=50
+              as_root make random-ops SEEDS=200
               as_root scripts/setup.sh power-cut
           - name: deployment tests
             run: |

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"rusd/e2e/harness"
@@ -168,6 +169,16 @@ func (c *cluster) checkStores() {
 	}
 	for _, i := range compared {
 		c.members[i].verifiedAt = mark
+	}
+}
+
+// checkIfServing checks that a member which need not serve has every acknowledged write if it does.
+func (c *cluster) checkIfServing(node *harness.Node) {
+	mark := c.history.Now()
+	if response, err := call[*pb.RangeResponse](node, workload.ReadRequest()); err == nil {
+		if err := c.history.Verify(response.Kvs, mark); err != nil {
+			fail(checkLostWrite, "%s: %v", node.Name, err)
+		}
 	}
 }
 

@@ -39,6 +39,8 @@ type member struct {
 	id   uint64 // as of the last membership check
 	// joins is set if the member was added to a running cluster.
 	joins bool
+	// selfJoins is set if rusd runs with --self-join.
+	selfJoins bool
 	// started is set from a start until the test stops the process.
 	started bool
 	// mayExit is set while the process has a documented reason to exit by itself.
@@ -63,6 +65,8 @@ type cluster struct {
 	// targets are the members that the writers use: all that are running, healthy or not.
 	targets     atomic.Pointer[[]*harness.Node]
 	stopWriters func()
+	// withoutSelfJoin starts wiped members as etcd would, which must violate a check.
+	withoutSelfJoin bool
 }
 
 func newCluster(programs programs, dir string, patience time.Duration) *cluster {
@@ -161,6 +165,9 @@ func (c *cluster) startProcess(index int, mayExit bool) {
 	binary, args := c.command(index, c.model.members[index].server)
 	node.Bin = binary
 	node.Args = slices.Concat(args, []string{"--data-dir=" + node.Dir, "--listen-client-urls=http://" + node.Addr, "--listen-peer-urls=" + node.Peer})
+	if member.selfJoins && binary == c.programs.rusd {
+		node.Args = append(node.Args, "--self-join=create")
+	}
 	step.Must(node.Start())
 	member.started, member.mayExit = true, mayExit
 	c.updateTargets()

@@ -11,7 +11,7 @@ import (
 var kinds = []*operationKind{
 	restartMember, startMember, swapServer, stopMember, crashAll, moveLeader,
 	upgradeMember, revertMember, downgradeCluster,
-	addMember, promoteMember, removeMember, resetFlags,
+	addMember, promoteMember, removeMember, resetFlags, wipeMember,
 	fillDisk, freeDisk, defragment, bulkWrite,
 	startOnCopy, copyBack, rollBack, restoreSnapshot,
 	freezeClient, compact, failTransaction, grantLeases,
@@ -51,9 +51,9 @@ const (
 	drawsPerKind = 20
 )
 
-// families are drawn with equal probability. Two are listed twice: membership changes build on each other, and
-// restarts expose what other operations left on disk.
-var families = []string{"restart", "restart", "outage", "version", "membership", "membership", "disk", "copy", "restore", "client"}
+// families are drawn with equal probability. Three are listed twice: membership changes build on each other,
+// restarts expose what other operations left on disk, and only clusters of three or more allow a wipe.
+var families = []string{"restart", "restart", "outage", "version", "membership", "membership", "disk", "copy", "restore", "client", "wipe", "wipe"}
 
 // generate returns the sequence of a seed: the creation of a cluster, followed by the given number of operations.
 // Kinds in excluded are left out.

@@ -91,7 +91,7 @@ func (c *cluster) remove(index int, through *harness.Node) {
 func (c *cluster) wipe(index int) {
 	member := &c.members[index]
 	step.Must(errors.Join(os.RemoveAll(member.node.Dir), os.RemoveAll(member.fillerPath())))
-	member.joins, member.verifiedAt = false, 0
+	member.joins, member.selfJoins, member.verifiedAt = false, false, 0
 }
 
 // changeMembership repeats a request until it succeeds, or fails with the error that an earlier attempt's success causes.

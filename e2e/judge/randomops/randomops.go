@@ -43,6 +43,7 @@ func run(f *harness.Flags) {
 	list := f.Bool("list", false, "print the sequences without playing them")
 	patience := f.Duration("patience", time.Minute, "longest wait for a condition that must eventually hold")
 	shrinkTime := f.Duration("shrink", 5*time.Minute, "time for shrinking the first failure of each check; 0 turns it off")
+	selfJoin := f.Bool("self-join", true, "start wiped members with --self-join; without it, the test must fail")
 	f.Parse()
 	if *seeds < 1 || *length < 1 || *jobs < 1 {
 		step.Failf("--seeds, --ops and --jobs must be at least 1")
@@ -65,11 +66,14 @@ func run(f *harness.Flags) {
 	}
 	programs := findPrograms(f)
 	if dir := os.Getenv(playDirVariable); dir != "" {
-		playHere(newCluster(programs, dir, *patience), sequences[0])
+		c := newCluster(programs, dir, *patience)
+		c.withoutSelfJoin = !*selfJoin
+		playHere(c, sequences[0])
 		return
 	}
 
 	childArgs := []string{f.Name(), "--rusd", f.Rusd, "--etcdutl", f.Etcdutl, "--patience", patience.String()}
+	childArgs = append(childArgs, fmt.Sprint("--self-join=", *selfJoin))
 	p := &player{childArgs: childArgs, patience: *patience, keepPassed: harness.KeepLogs}
 	failures := playAll(p, names, sequences, *jobs)
 	if len(failures) == 0 {
@@ -83,9 +87,9 @@ func run(f *harness.Flags) {
 
 // findPrograms checks for the system's tools, and builds the releases of etcd next to this program if they are missing.
 func findPrograms(f *harness.Flags) programs {
-	for _, tool := range []string{"unshare", "fallocate", "ip"} {
+	for _, tool := range []string{"unshare", "fallocate", "ip", "nft"} {
 		if _, err := exec.LookPath(tool); err != nil {
-			step.Failf("%s is needed (Debian: apt-get install util-linux iproute2)", tool)
+			step.Failf("%s is needed (Debian: apt-get install util-linux iproute2 nftables)", tool)
 		}
 	}
 	found := programs{rusd: f.Rusd, etcdutl: f.Etcdutl, etcd: map[version]string{}}
