@@ -22,7 +22,7 @@ RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc))))
 export RUST_TEST_THREADS
 
 .DEFAULT_GOAL := help
-.PHONY: help build release packages installs operations kubelet check test unit it sim e2e diff deploy-test \
+.PHONY: help build release packages installs operations chart kubelet check test unit it sim e2e diff deploy-test \
 	kill mixed chaos swap-test random-ops versus power-cut e2e-run e2e-short clients patroni kubernetes kubernetes-storage \
 	incidents inspection-test bench fuzz cluster run fmt lint fix verify clean ci field door judge judges
 
@@ -35,7 +35,7 @@ build: ## Build for debugging
 release: ## Build target/optimised/rusd, the program as it is deployed; takes its time
 	scripts/release.sh
 
-packages: ## Build a tar archive, a Debian package and a container image in target/packages: ARGS="--program PATH"
+packages: ## Build a tar archive, a Debian package, a container image and the Helm chart in target/packages: ARGS="--program PATH"
 	packages/build.py $(ARGS)
 
 installs: ## Install each package on an empty machine, use it, and go back to etcd: NAME=test, as root
@@ -43,6 +43,9 @@ installs: ## Install each package on an empty machine, use it, and go back to et
 
 operations: ## Run the commands of docs/operations/ as they stand: NAME=scenario, as root
 	packages/test/operations.py $(if $(NAME),"$(NAME)")
+
+chart: ## Lint and render the Helm chart: RUN=part of a name
+	packages/test/chart.sh $(if $(RUN),-k "$(RUN)")
 
 kubelet: ## The Helm chart and the kubeadm page on a real kubelet in QEMU: NAME="scenario …" PROGRAM=rusd, as root
 	$(if $(PROGRAM),,cargo build --locked --profile quick)

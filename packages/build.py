@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Builds the packages: a tar archive, a Debian package and container images, in target/packages.
+"""Builds the packages: a tar archive, a Debian package, container images and the Helm chart, in target/packages.
 
 build.py [--program PATH]   PATH is rusd, linked statically; without it scripts/release.sh builds it.
 """
@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import archives
+import chart
 import licences
 import system_files
 from archives import File, symlink
@@ -201,6 +202,7 @@ def main() -> None:
         f"{name}.tar.gz": archives.gz(archives.tar(tar_files(programs, pages), when, f"{name}/")),
         f"rusd_{version}_{architecture}.deb": archives.deb(control, files, when),
         f"{name}-image.tar": images,
+        f"rusd-{version}.tgz": chart.archive(version, when),
     }.items():
         (out / file).write_bytes(data)
         print(f"{len(data) / 1e6:6.1f} MB  {out / file}")

@@ -45,7 +45,7 @@ if [[ $verb == packages || $verb == kubelet ]]; then
   want python3 python3
   [[ -e /usr/share/zoneinfo/Asia/Tokyo ]] || packages+=(tzdata)
 fi
-if [[ $verb == lint || $verb == verify ]]; then
+if [[ $verb == lint || $verb == verify || $verb == chart ]]; then
   python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
 fi
 if [[ $verb == versus ]]; then

@@ -35,12 +35,17 @@ jobs:
           rustup default 1.95
           sudo apt-get update
           sudo apt-get install -y ca-certificates tzdata debootstrap debian-archive-keyring
+      - name: Lint and render the chart
+        run: make chart
       - name: Build
         run: make packages
       - name: Tier 1 of etcd's suite
         run: scripts/etcd-e2e-compat.sh --binary "$PWD/target/optimised/rusd" --tier 1
       - name: Install each package
         run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make installs
+      - name: Upload the chart only once
+        if: matrix.architecture != 'amd64'
+        run: rm target/packages/rusd-*.tgz
       - uses: actions/upload-artifact@v4
         with:
           name: packages-${{ matrix.architecture }}

@@ -203,7 +203,8 @@ def play(scenario: Scenario) -> None:
 
 
 def main() -> None:
-    source = Path(__file__).read_text()
+    # `make kubelet` follows the Helm page.
+    source = "".join(path.read_text() for path in [Path(__file__), *Path(__file__).parent.glob("kubelet/*.py")])
     if untested := [section for section in sections() if f'"{section}"' not in source]:
         sys.exit(f"operations.py: no scenario follows {', '.join(untested)}")
     wanted = tuple(sys.argv[1:])

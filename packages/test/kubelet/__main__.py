@@ -9,11 +9,16 @@ import time
 import traceback
 from pathlib import Path
 
-from . import control_plane, guest, images, network, tools, volumes
+import build
+import chart
+
+from . import control_plane, guest, images, lifecycle, losses, network, tools, volumes
 from .kubeadm_page import kubeadm
 from .processes import RUN, log
+from .release import CHART, in_namespace
 
-SCENARIOS = {scenario.__name__.replace("_", "-"): scenario for scenario in [kubeadm]}
+CHART_SCENARIOS = {scenario.__name__.replace("_", "-"): scenario for scenario in lifecycle.SCENARIOS + losses.SCENARIOS}
+SCENARIOS = [*CHART_SCENARIOS, "kubeadm"]
 
 
 def enter_namespaces() -> None:
@@ -32,6 +37,7 @@ def boot(program: Path) -> None:
     log(f"booting; the logs are in {RUN}")
     shutil.rmtree(RUN, ignore_errors=True)
     RUN.mkdir(mode=0o700)
+    CHART.write_bytes(chart.archive(build.own_version(), 0))
     network.create()
     control_plane.issue_credentials()
     guest.boot(images.pack(program))
@@ -46,7 +52,11 @@ def passes(name: str) -> bool:
     log(f"== {name}")
     began = time.monotonic()
     try:
-        SCENARIOS[name]()
+        if name in CHART_SCENARIOS:
+            with in_namespace(name) as release:
+                CHART_SCENARIOS[name](release)
+        else:
+            kubeadm()
     except (AssertionError, OSError, subprocess.TimeoutExpired):
         log(f"== {name} FAILED\n{traceback.format_exc()}")
         return False
@@ -58,7 +68,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--program", type=Path, required=True, help="rusd")
     parser.add_argument("--in-namespaces", action="store_true", help=argparse.SUPPRESS)
-    parser.add_argument("names", nargs="*", default=list(SCENARIOS), help=f"default: {' '.join(SCENARIOS)}")
+    parser.add_argument("names", nargs="*", default=SCENARIOS, help=f"default: {' '.join(SCENARIOS)}")
     options = parser.parse_args()
     if unknown := set(options.names) - set(SCENARIOS):
         parser.error(f"no scenario {', '.join(unknown)}; there are {', '.join(SCENARIOS)}")

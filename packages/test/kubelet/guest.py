@@ -71,15 +71,15 @@ def write_disk(packages: dict[str, bytes]) -> Path:
 
 def boot(packages: dict[str, bytes]) -> None:
     """Starts the guest, with these files in root's home directory. It imports the images among them."""
-    kernel = "root=/dev/vda rw rootflags=noinit_itable console=ttyS0 quiet mitigations=off net.ifnames=0"
+    kernel = "root=/dev/vda rw rootflags=noinit_itable console=ttyS0 quiet mitigations=off init_on_alloc=0 net.ifnames=0"
     variables = f"NODE_NAME={NODE_NAME} NODE={NODE} HOST={HOST} PODS={PODS} SHELL_PORT={SHELL_PORT}"
     start(
         "qemu-system-x86_64",
         *("-accel", "tcg", "-cpu", "Nehalem", "-smp", "1", "-m", MEMORY),
         *("-nodefaults", "-no-reboot", "-display", "none", "-serial", f"file:{RUN}/console.log"),
         *("-kernel", base() / "vmlinuz", "-initrd", base() / "initrd.img"),
-        # With fixed addresses, QEMU translates a program once instead of at each start.
-        *("-append", f"{kernel} norandmaps init=/usr/local/bin/init.sh {variables}"),
+        # With fixed addresses, QEMU translates a program once instead of at each start. Coarse timers wake less.
+        *("-append", f"{kernel} norandmaps highres=off init=/usr/local/bin/init.sh {variables}"),
         *("-drive", f"file={write_disk(packages)},format=raw,if=virtio,cache=unsafe"),
         *("-netdev", f"tap,id=net,ifname={TAP},script=no,downscript=no"),
         *("-device", "virtio-net-pci,netdev=net,romfile=", "-device", "virtio-rng-pci"),

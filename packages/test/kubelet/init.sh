@@ -15,12 +15,16 @@ ip link set eth0 up
 ip address add "$NODE/24" dev eth0
 ip route add default via "$HOST"
 
-# Memory is plentiful, and emulated CPU time is not.
+# Emulated CPU time is scarce, and each context switch flushes QEMU's caches. All processes inherit these.
 export GOGC=400
+chrt --batch --pid 0 $$
+echo 10000000 >/proc/$$/timerslack_ns
+
 containerd --log-level=warn &
 until ctr version; do sleep 1; done
 for image in *-image.tar; do ctr --namespace k8s.io images import "$image"; done
-kubelet --config=/etc/kubernetes/kubelet.json --kubeconfig=/etc/kubernetes/kubelet.conf --node-ip="$NODE" &
+kubelet --config=/etc/kubernetes/kubelet.json --kubeconfig=/etc/kubernetes/kubelet.conf --node-ip="$NODE" \
+  --housekeeping-interval=1m &
 kube-proxy --kubeconfig=/etc/kubernetes/super-admin.conf --cluster-cidr="$PODS" &
 socat "TCP-LISTEN:$SHELL_PORT,bind=$NODE,fork" EXEC:bash,stderr &
 wait

@@ -1,0 +1,106 @@
+{{/* The spec of a member's pod, and of the recovery pod. */}}
+{{- define "rusd.memberPod" -}}
+{{ include "rusd.podFields" (list . .Values) }}
+{{- include "rusd.fields" (list . (pick .Values "initContainers" "topologySpreadConstraints" "terminationGracePeriodSeconds" "shareProcessNamespace")) }}
+serviceAccountName: {{ .Values.serviceAccount.name | default (.Values.serviceAccount.create | ternary (include "rusd.fullname" .) "default") }}
+affinity: {{- include "rusd.expand" (list . .Values.affinity) | default (include "rusd.affinityPresets" .) | nindent 2 }}
+containers:
+  - {{ include "rusd.memberContainer" . | indent 4 | trim }}
+  {{- include "rusd.expand" (list . .Values.sidecars) | nindent 2 }}
+volumes:
+  {{- include "rusd.credentialsVolume" (list . "client" "peer" "password" "tokenKey") | nindent 2 }}
+  - {name: tmp, emptyDir: {}}
+  {{- if .Values.recovery.survivor }}
+  - name: data
+    persistentVolumeClaim: {claimName: data-{{ .Values.recovery.survivor }}}
+  {{- else if not .Values.persistence.enabled }}
+  - {name: data, emptyDir: {}}
+  {{- end }}
+  {{- if .Values.startFromSnapshot.enabled }}
+  - name: snapshot
+    persistentVolumeClaim: {claimName: {{ tpl .Values.startFromSnapshot.existingClaim . | quote }}}
+  {{- end }}
+  {{- include "rusd.expand" (list . .Values.extraVolumes) | nindent 2 }}
+{{- end }}
+
+{{- define "rusd.memberContainer" -}}
+name: etcd
+{{ include "rusd.containerFields" (list . .Values) }}
+args:
+  {{- range $flag, $value := include "rusd.flags" . | fromYaml }}
+  - {{ printf "--%s=%v" $flag $value | quote }}
+  {{- end }}
+  {{- include "rusd.expand" (list . .Values.extraArgs) | nindent 2 }}
+env:
+  - {name: MY_POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+  - {name: MY_POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+  {{- include "rusd.expand" (list . .Values.extraEnvVars) | nindent 2 }}
+envFrom:
+  - configMapRef: {name: {{ include "rusd.fullname" . }}-seeds}
+  {{- with .Values.extraEnvVarsCM }}
+  - configMapRef: {name: {{ tpl . $ | quote }}}
+  {{- end }}
+  {{- with .Values.extraEnvVarsSecret }}
+  - secretRef: {name: {{ tpl . $ | quote }}}
+  {{- end }}
+ports:
+  {{- range list "client" "peer" "metrics" }}
+  - {name: {{ . }}, containerPort: {{ get $.Values.containerPorts . }}, protocol: TCP}
+  {{- end }}
+{{- include "rusd.probes" . }}
+resources: {{- include "rusd.expand" (list . .Values.resources) | default (include "rusd.resourcesPreset" .) | nindent 2 }}
+volumeMounts:
+  - {name: data, mountPath: /var/lib/etcd}
+  - {name: credentials, mountPath: /etc/rusd, readOnly: true}
+  - {name: tmp, mountPath: /var/tmp}
+  {{- if .Values.startFromSnapshot.enabled }}
+  - {name: snapshot, mountPath: /snapshot, readOnly: true}
+  {{- end }}
+  {{- include "rusd.expand" (list . .Values.extraVolumeMounts) | nindent 2 }}
+{{- end }}
+
+{{/* They use the metrics port, because a kubelet has no client certificate. */}}
+{{- define "rusd.probes" -}}
+{{- range $probe, $path := dict "startupProbe" "/livez" "livenessProbe" "/livez" "readinessProbe" "/readyz" }}
+{{- $custom := get $.Values (print "custom" (title $probe)) }}
+{{- $timing := get $.Values $probe }}
+{{- if $custom }}
+{{ $probe }}: {{- include "rusd.expand" (list $ $custom) | nindent 2 }}
+{{- else if $timing.enabled }}
+{{ $probe }}: {{ set (omit $timing "enabled") "httpGet" (dict "path" $path "port" "metrics") | toJson }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* No CPU limit: a throttled leader misses heartbeats. */}}
+{{- define "rusd.resourcesPreset" -}}
+{{- $mebibytes := dict "nano" 256 "micro" 512 "small" 1024 "medium" 2048 "large" 4096 "xlarge" 8192 "2xlarge" 16384 }}
+{{- with get $mebibytes .Values.resourcesPreset -}}
+requests: {cpu: 100m, memory: {{ div . 2 }}Mi}
+limits: {memory: {{ . }}Mi}
+{{- else }}{}
+{{- end }}
+{{- end }}
+
+{{- define "rusd.affinityPresets" -}}
+{{- $members := dict "matchLabels" (include "rusd.selector" (list . "etcd") | fromJson) }}
+{{- $sameNode := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $members | toJson }}
+{{- with .Values.podAntiAffinityPreset -}}
+podAntiAffinity:
+  {{- if eq . "hard" }}
+  requiredDuringSchedulingIgnoredDuringExecution: [{{ $sameNode }}]
+  {{- else }}
+  preferredDuringSchedulingIgnoredDuringExecution: [{weight: 100, podAffinityTerm: {{ $sameNode }}}]
+  {{- end }}
+{{- end }}
+{{- $preset := .Values.nodeAffinityPreset }}
+{{- $nodes := dict "matchExpressions" (list (dict "key" $preset.key "operator" "In" "values" $preset.values)) | toJson }}
+{{- with $preset.type }}
+nodeAffinity:
+  {{- if eq . "hard" }}
+  requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{{ $nodes }}]}
+  {{- else }}
+  preferredDuringSchedulingIgnoredDuringExecution: [{weight: 100, preference: {{ $nodes }}}]
+  {{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,4 @@
+{{- range .Values.extraDeploy }}
+---
+{{ include "rusd.expand" (list $ .) }}
+{{- end }}

@@ -1,0 +1,55 @@
+{{- $history := .Values.history }}
+{{- if $history.enabled }}
+{{- $selector := include "rusd.selector" (list . "history") -}}
+apiVersion: apps/v1
+kind: Deployment
+{{ include "rusd.metadata" (dict "root" . "suffix" "-history" "labels" $selector) }}
+spec:
+  replicas: 1
+  strategy: {type: Recreate}
+  selector:
+    matchLabels: {{ $selector }}
+  template:
+    {{- include "rusd.clientPodMetadata" (list . $history "history") | nindent 4 }}
+    spec:
+      {{- include "rusd.podFields" (list . $history) | nindent 6 }}
+      {{- include "rusd.fields" (list . (pick $history "serviceAccountName")) | indent 6 }}
+      containers:
+        - name: recorder
+          {{- include "rusd.containerFields" (list . $history) | nindent 10 }}
+          args:
+            - history
+            - record
+            - --to={{ $history.s3Url | default "/backup/history" }}
+            - --keep={{ $history.keep }}
+            {{- include "rusd.expand" (list . $history.extraArgs) | nindent 12 }}
+          env:
+            {{- include "rusd.clientEnv" . | nindent 12 }}
+            {{- include "rusd.expand" (list . $history.extraEnvVars) | nindent 12 }}
+          {{- with $history.extraEnvVarsSecret }}
+          envFrom:
+            - secretRef: {name: {{ tpl . $ | quote }}}
+          {{- end }}
+          resources: {{ toJson $history.resources }}
+          volumeMounts:
+            - {name: credentials, mountPath: /etc/rusd, readOnly: true}
+            - {name: tmp, mountPath: /var/tmp}
+            {{- if not $history.s3Url }}
+            - {name: backup, mountPath: /backup}
+            {{- end }}
+      volumes:
+        {{- include "rusd.credentialsVolume" (list . "client") | nindent 8 }}
+        - {name: tmp, emptyDir: {}}
+        {{- if not $history.s3Url }}
+        - name: backup
+          persistentVolumeClaim:
+            claimName: {{ tpl $history.persistence.existingClaim . | default (print (include "rusd.fullname" .) "-history") }}
+        {{- end }}
+{{- if not (or $history.s3Url $history.persistence.existingClaim) }}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+{{ include "rusd.metadata" (dict "root" . "suffix" "-history" "labels" $selector "annotations" (dict "helm.sh/resource-policy" "keep")) }}
+spec: {{- include "rusd.claimSpec" (list . $history.persistence) | nindent 2 }}
+{{- end }}
+{{- end }}

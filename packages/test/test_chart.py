@@ -1,0 +1,253 @@
+"""Lints and renders the packed Helm chart. `make chart` runs this; `make kubelet` runs the chart on a node."""
+
+import json
+import subprocess
+from pathlib import Path
+
+import build
+import chart
+import pytest
+import yaml
+
+TLS = "auth.client.secureTransport=true,auth.peer.secureTransport=true"
+CERT_MANAGER = f"{TLS},auth.certManager.issuerRef.name=clients,auth.certManager.peerIssuerRef.name=peers"
+MONITORING = ",".join(f"metrics.{part}enabled=true" for part in ("", "podMonitor.", "prometheusRule.", "dashboard."))
+SNAPSHOT = "startFromSnapshot.enabled=true,startFromSnapshot.existingClaim=old,startFromSnapshot.snapshotFilename=a.db"
+EVERYTHING = f"{CERT_MANAGER},{MONITORING},{SNAPSHOT},history.enabled=true"
+# Generating an RSA key takes seconds.
+OWN_KEY = "auth.token.privateKey.existingSecret=key"
+MEMBERS = "StatefulSet/store-etcd"
+
+
+class HelmError(Exception):
+    pass
+
+
+def helm(*arguments):
+    done = subprocess.run(["helm", *arguments], capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        raise HelmError(done.stdout + done.stderr)
+    return done.stdout
+
+
+def template(*arguments):
+    objects = filter(None, yaml.safe_load_all(helm("template", "--namespace=shop", *arguments)))
+    return {f"{item['kind']}/{item['metadata']['name']}": item for item in objects}
+
+
+@pytest.fixture(scope="module")
+def packed(tmp_path_factory):
+    path = tmp_path_factory.mktemp("chart") / "rusd.tgz"
+    path.write_bytes(chart.archive(build.own_version(), 0))
+    return path
+
+
+@pytest.fixture
+def render(packed):
+    return lambda *settings, release="store": template(release, packed, *(f"--set={s}" for s in (OWN_KEY, *settings)))
+
+
+def pod(item):
+    return item["spec"].get("template", item)["spec"]
+
+
+def containers(item):
+    return pod(item).get("initContainers", []) + pod(item)["containers"]
+
+
+def flags(item):
+    return dict(flag[2:].split("=", 1) for flag in containers(item)[0]["args"] if flag.startswith("--"))
+
+
+def credentials(item):
+    """The Secret and key of each mounted file."""
+    secrets = [source["secret"] for source in pod(item)["volumes"][0]["projected"]["sources"] or []]
+    return {
+        f"/etc/rusd/{file['path']}": (secret["name"], file["key"]) for secret in secrets for file in secret["items"]
+    }
+
+
+@pytest.mark.parametrize("settings", ["replicaCount=1", EVERYTHING, "recovery.survivor=store-1,fullnameOverride=store"])
+def test_lint_passes(packed, settings):
+    assert "0 chart(s) failed" in helm("lint", "--strict", packed, f"--set={OWN_KEY},{settings}")
+
+
+def test_defaults_give_three_spread_members_with_authentication(packed):
+    objects = template("store", packed)
+    members = objects[MEMBERS]
+    assert members["spec"]["replicas"] == 3
+    [spread] = pod(members)["affinity"]["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"]
+    assert spread["podAffinityTerm"]["labelSelector"] == members["spec"]["selector"]
+    assert objects["PodDisruptionBudget/store-etcd"]["spec"]["maxUnavailable"] == 1
+    assert containers(members)[0]["readinessProbe"]["httpGet"]["path"] == "/readyz"
+    assert containers(members)[0]["image"] in build.image_settings(build.own_version(), {})
+    assert flags(members)["self-join-password-file"] in credentials(members)
+    for secret, key in credentials(members).values():
+        assert objects[f"Secret/{secret}"]["data"][key]
+
+
+def test_every_pod_is_confined(render):
+    workloads = [item for item in render(EVERYTHING).values() if "template" in item.get("spec", {})]
+    assert len(workloads) == 4
+    for item in workloads:
+        assert pod(item)["automountServiceAccountToken"] is False
+        labels = item["spec"]["template"]["metadata"]["labels"]
+        assert (labels["app.kubernetes.io/component"] == "etcd") == (item["kind"] == "StatefulSet")
+        for container in containers(item):
+            assert container["command"] == ["rusd"]
+            assert container["securityContext"]["runAsNonRoot"]
+            assert container["securityContext"]["readOnlyRootFilesystem"]
+            assert container["resources"]["limits"]["memory"]
+
+
+def test_scaling_leaves_the_pod_template_alone(render):
+    three, five = render(), render("replicaCount=5,selfJoin=join")
+    assert three[MEMBERS]["spec"]["template"] == five[MEMBERS]["spec"]["template"]
+    seeds = five["ConfigMap/store-etcd-seeds"]["data"]["SEEDS"].split(",")
+    assert seeds[4:] == ["store-etcd-4=http://store-etcd-4.store-etcd-headless.shop.svc.cluster.local:2380"]
+
+
+def test_hooks_check_before_they_shrink_and_can_be_skipped(render):
+    def steps(objects):
+        return {name: [c["args"][1] for c in containers(job)] for name, job in objects.items() if job["kind"] == "Job"}
+
+    check, finish = "Job/store-etcd-check", "Job/store-etcd-finish"
+    assert steps(render()) == {check: ["ready", "shrink"], finish: ["shrink", "enable-auth"]}
+    assert steps(render("preUpgradeJob.enabled=false")) == {finish: ["enable-auth"]}
+    assert "post-install" not in render()[finish]["metadata"]["annotations"]["helm.sh/hook"]
+    assert "post-install" in render(SNAPSHOT)[finish]["metadata"]["annotations"]["helm.sh/hook"]
+
+
+def test_recovery_runs_alone_and_unreachable(render):
+    objects = render("recovery.survivor=store-etcd-1")
+    assert objects[MEMBERS]["spec"] == render()[MEMBERS]["spec"] | {"replicas": 0}
+    recovery = flags(objects["Pod/store-etcd-1-recovery"])
+    assert "force-new-cluster" in recovery and "self-join" not in recovery
+    assert "127.0.0.1" in recovery["listen-client-urls"] and "127.0.0.1" in recovery["listen-peer-urls"]
+
+
+def test_cert_manager_issues_what_the_members_mount(render):
+    objects = render(CERT_MANAGER)
+    members = objects[MEMBERS]
+    for flag, issuer in {"cert-file": "clients", "peer-cert-file": "peers"}.items():
+        secret, key = credentials(members)[flags(members)[flag]]
+        spec = objects[f"Certificate/{secret}"]["spec"]
+        assert (spec["secretName"], key, spec["issuerRef"]["name"]) == (secret, "tls.crt", issuer)
+        assert "*.store-etcd-headless.shop.svc.cluster.local" in spec["dnsNames"]
+    # It would make client certificates mandatory.
+    assert "trusted-ca-file" not in flags(members)
+
+
+def test_existing_password_is_used_by_members_and_jobs(render):
+    objects = render("auth.rbac.existingSecret=mine,auth.rbac.existingSecretPasswordKey=word")
+    assert "Secret/store-etcd" not in objects
+    assert credentials(objects[MEMBERS])["/etc/rusd/password"] == ("mine", "word")
+    reference = {"secretKeyRef": {"name": "mine", "key": "word", "optional": False}}
+    assert reference in [
+        variable.get("valueFrom") for variable in containers(objects["Job/store-etcd-check"])[0]["env"]
+    ]
+
+
+def test_alerts_select_the_job_that_is_scraped(render):
+    objects = render(MONITORING)
+    job = objects["PodMonitor/store-etcd"]["spec"]["podMetricsEndpoints"][0]["relabelings"][0]["replacement"]
+    rules = objects["PrometheusRule/store-etcd"]["spec"]["groups"][0]["rules"]
+    assert rules and all(f'job="{job}"' in rule["expr"] for rule in rules)
+    assert json.loads(objects["ConfigMap/store-etcd-dashboard"]["data"]["rusd.json"])["uid"] == "rusd"
+
+
+def test_closed_network_policy_admits_the_charts_own_clients(render):
+    objects = render("networkPolicy.allowExternal=false,networkPolicy.allowExternalEgress=false,history.enabled=true")
+    policy = objects["NetworkPolicy/store-etcd"]["spec"]
+    peers, clients = policy["ingress"]
+    assert peers["from"] == [{"podSelector": objects[MEMBERS]["spec"]["selector"]}]
+    assert clients["ports"] == [{"port": 2379}] and {} not in policy["egress"]
+    [source] = clients["from"]
+    for name in ("Job/store-etcd-check", "Deployment/store-etcd-history"):
+        labels = objects[name]["spec"]["template"]["metadata"]["labels"]
+        assert source["podSelector"]["matchLabels"].items() <= labels.items()
+
+
+def test_history_goes_to_a_kept_volume_or_a_bucket(render):
+    claim, recorder = "PersistentVolumeClaim/store-etcd-history", "Deployment/store-etcd-history"
+    assert render("history.enabled=true")[claim]["metadata"]["annotations"] == {"helm.sh/resource-policy": "keep"}
+    objects = render("history.enabled=true,history.s3Url=s3://bucket/a,history.extraEnvVarsSecret=aws")
+    assert claim not in objects
+    assert flags(objects[recorder])["to"] == "s3://bucket/a"
+    assert containers(objects[recorder])[0]["envFrom"] == [{"secretRef": {"name": "aws"}}]
+
+
+def test_openshift_chooses_the_ids(packed):
+    members = template("store", packed, f"--set={OWN_KEY}", "--api-versions=security.openshift.io/v1")[MEMBERS]
+    assert "fsGroup" not in pod(members)["securityContext"]
+    assert "runAsUser" not in containers(members)[0]["securityContext"]
+
+
+@pytest.mark.parametrize(
+    ("release", "setting", "name"),
+    [("my-etcd", "nameOverride=", "my-etcd"), ("a", "nameOverride=kv", "a-kv"), ("a", "fullnameOverride=kv", "kv")],
+)
+def test_names_are_bitnamis(render, release, setting, name):
+    assert {f"StatefulSet/{name}", f"Service/{name}", f"Service/{name}-headless"} < set(
+        render(setting, release=release)
+    )
+
+
+def test_parent_chart_keeps_its_values(packed, tmp_path):
+    dependency = {"name": "rusd", "alias": "etcd", "version": build.own_version(), "condition": "etcd.enabled"}
+    parent = {"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": [dependency]}
+    (tmp_path / "Chart.yaml").write_text(json.dumps(parent))
+    (tmp_path / "values.yaml").write_text(Path(__file__).with_name("parent-values.yaml").read_text())
+    (tmp_path / "charts").mkdir()
+    (tmp_path / "charts/rusd.tgz").write_bytes(packed.read_bytes())
+    objects = template("store", tmp_path)
+    members = objects[MEMBERS]
+    assert flags(members)["auto-compaction-retention"] == "1000000"
+    assert not credentials(members)
+    assert containers(members)[0]["image"].startswith("mirror.example/rusd:")
+    assert {"name": "OWNER", "value": "store"} in containers(members)[0]["env"]
+    assert pod(members)["imagePullSecrets"] == [{"name": "mirror"}]
+    assert pod(members)["terminationGracePeriodSeconds"] == 60
+    assert set(pod(members)["affinity"]) == {"podAntiAffinity", "nodeAffinity"}
+    assert members["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"] == "fast"
+    assert objects["Service/store-etcd"]["spec"]["ports"][0]["port"] == 12379
+    assert objects["Service/store-etcd"]["spec"]["loadBalancerSourceRanges"] == ["192.0.2.0/24"]
+    assert objects["PodDisruptionBudget/store-etcd"]["spec"]["minAvailable"] == "51%"
+
+
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [
+        ("replicaCount=0", "replicaCount"),
+        ("replicaCount=2", "cannot be 2"),
+        ("etcdVersion=3.4", "etcdVersion"),
+        ("auth.client.secureTransprot=true", "secureTransprot"),
+        ("auth.client.secureTransport=true", "needs auth.client.existingSecret"),
+        ("auth.client.secureTransport=true,auth.client.useAutoTLS=true", "useAutoTLS is not supported"),
+        ("auth.peer.enableAuthentication=true", "needs secureTransport"),
+        ("auth.rbac.create=false,auth.rbac.allowNoneAuthentication=false", "needs auth.rbac.create"),
+        ("auth.token.privateKey.existingSecret=,auth.token.signMethod=ES256", "generated key is RSA"),
+        ("configuration=name: a", "configuration is not supported"),
+        ("disasterRecovery.enabled=true", "use history.enabled"),
+        ("persistence.existingClaim=a", "existingClaim"),
+        (
+            "persistentVolumeClaimRetentionPolicy.enabled=true,persistentVolumeClaimRetentionPolicy.whenScaled=Delete",
+            "never deletes",
+        ),
+        ("podManagementPolicy=OrderedReady", "podManagementPolicy"),
+        ("updateStrategy.rollingUpdate.maxUnavailable=2", "maxUnavailable"),
+        ("readinessProbe.enabled=false", "all at once"),
+        ("image.repository=bitnamilegacy/etcd", "rusd's image"),
+        ("image.tag=3.5.18-r1", "rusd's image"),
+        ("startFromSnapshot.enabled=true", "needs existingClaim"),
+        ("recovery.survivor=store-etcd-3", "must be one of"),
+        ("extraArgs={--force-new-cluster}", "use recovery.survivor"),
+        ("extraArgs={--data-dir=/tmp}", "the chart sets it"),
+        ("extraEnvVars[0].name=ETCD_ROOT_PASSWORD", "use auth.rbac"),
+        ("extraEnvVars[0].name=ETCD_WAL_DIR,extraEnvVars[0].value=/bitnami/etcd/wal", "path of Bitnami's"),
+        (f"fullnameOverride={'a' * 53}", "more than 52"),
+    ],
+)
+def test_unsupported_value_is_an_error(render, setting, message):
+    with pytest.raises(HelmError, match=message):
+        render(setting)
