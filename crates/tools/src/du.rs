@@ -1,9 +1,10 @@
 //! `rusd du`: shows what fills the store of any etcd, by key prefix.
 //!
 //! Every source comes down to one database file, which `scan` reads once. `tree` adds its keys up
-//! by prefix, and `report` prints the result.
+//! by prefix, `report` prints the result, and `page` makes the treemap.
 
 mod args;
+mod page;
 mod report;
 mod scan;
 mod source;
@@ -35,12 +36,14 @@ fn try_run(options: &DuOptions) -> Result<(), String> {
     let mut usage = scan::scan(&database.file, options.prefix.as_bytes(), progress)
         .map_err(|error| format!("{}: {error}", database.name))?;
     drop(bar);
-    usage.size = database.size.unwrap_or(usage.size);
+    // A member reports its size before the snapshot, and etcd's lacks writes that it has buffered.
+    let in_use = usage.size.total.saturating_sub(usage.size.free);
+    usage.size = database.size.filter(|size| size.total >= in_use).unwrap_or(usage.size);
     if let Some(path) = &options.html {
         // The page names keys, which may be secret.
         let mut file = std::fs::OpenOptions::new();
         let file = file.write(true).create(true).truncate(true).mode(0o600).open(path);
-        file.and_then(|mut file| file.write_all(report::html(&usage, options).as_bytes()))
+        file.and_then(|mut file| file.write_all(page::html(&usage, options).as_bytes()))
             .map_err(|error| format!("{}: {error}", path.display()))?;
     }
     let text = match options.is_json {

@@ -45,6 +45,7 @@ func run(f *harness.Flags) {
 	for _, minor := range []string{"3.6", "3.7"} {
 		cases.Run("etcd "+minor, func() { compare(f.Rusd, harness.BuildEtcd(bin, minor)) })
 	}
+	cases.Run("buffered writes", func() { bufferedWrites(f.Rusd, f.Etcd) })
 	cases.Run("the page in Chromium", func() { page(f.Rusd) })
 	cases.End()
 }
@@ -118,16 +119,40 @@ func compare(rusd, server string) {
 	agrees(n.Dir)
 }
 
-// clicks opens /registry/ and then /registry/pods/, and leaves what it saw in the title.
+// bufferedWrites checks that the database is not reported as smaller than its keys, although etcd's status says so.
+func bufferedWrites(rusd, etcd string) {
+	n := harness.Single(harness.Opts{Bins: []string{etcd}, Extra: []string{"--backend-batch-interval=1h"}})
+	defer n.Kill()
+	step.Get(n.Put("key", make([]byte, 1<<20)))
+	var report struct {
+		FileBytes int64 `json:"file_bytes"`
+	}
+	step.Must(json.Unmarshal(step.Get(exec.Command(rusd, "du", "-w", "json", "--endpoints", n.Addr).Output()), &report))
+	if report.FileBytes < 1<<20 {
+		step.Failf("a database of %d bytes holds a value of 1 MiB", report.FileBytes)
+	}
+}
+
+// clicks uses the page, and puts the names of the checks that fail into its title.
 const clicks = `<script>
-const cells = () => [...document.querySelectorAll("#map button")];
-const open = prefix => cells().find(cell => cell.title.startsWith(prefix + "\n")).click();
+const all = selector => [...document.querySelectorAll(selector)];
+const texts = selector => all(selector).map(element => element.textContent).join(" ");
+const tile = prefix => all("#map a").find(tile => tile.title.startsWith(prefix + "\n"));
+// The event of a changed fragment would come only after the DOM is dumped.
+const follow = link => { link.click(); window.onhashchange(); };
 const area = element => element.offsetWidth * element.offsetHeight;
-open("/registry/");
-const isText = cells().some(cell => cell.textContent.includes("<img")) && !document.querySelector("img");
-const isFull = Math.abs(cells().reduce((sum, cell) => sum + area(cell), 0) / area(byId("map")) - 1) < 0.02;
-open("/registry/pods/");
-document.title = [isText, isFull, ...cells().map(cell => cell.title.split("\n")[0]).sort()].join(" ");
+const checks = {};
+checks.start = texts("#path a") === "All keys /registry/";
+checks.escaped = texts("#map a").includes("<img") && !document.querySelector("img");
+checks.utf8 = texts("#contents a").includes("größe/");
+checks.nested = area(tile("/registry/pods/a/")) < area(tile("/registry/pods/"));
+follow(tile("/registry/pods/"));
+checks.full = (area(tile("/registry/pods/a/")) + area(tile("/registry/pods/b/"))) / area(byId("map")) > 0.98;
+checks.largest = /^([ab]\/\d+ ?){10}$/.test(texts("#largest span"));
+checks.sorted = ["a/ b/", "b/ a/"].every(want => (all("#contents button")[0].click(), texts("#contents a") === want));
+follow(all("#path a")[0]);
+checks.breadcrumb = texts("#contents span").includes("compact_rev_key");
+document.title = "failed:" + Object.keys(checks).filter(name => !checks[name]);
 </script>`
 
 func page(rusd string) {
@@ -136,14 +161,17 @@ func page(rusd string) {
 	n := harness.Single(harness.Opts{Bins: []string{rusd}})
 	defer n.Kill()
 	fill(n)
+	// As under Kubernetes, only one small key is left beside /registry/.
+	n.AskAll(&pb.DeleteRangeRequest{Key: []byte("flat"), RangeEnd: []byte("flau")}, &pb.PutRequest{Key: []byte("compact_rev_key")})
+	n.AskAll(&pb.CompactionRequest{Revision: step.Get(n.Put("/registry/größe/k", nil)), Physical: true})
 	file := filepath.Join(harness.TempDir(), "du.html")
 	du(rusd, "--endpoints", n.Addr, "--html", file)
 	step.Must(os.WriteFile(file, append(step.Get(os.ReadFile(file)), clicks...), 0o600))
-	dom := step.Get(exec.Command(chromium, "--headless", "--no-sandbox", "--disable-gpu", "--no-first-run",
+	dom := step.Get(exec.Command(chromium, "--headless", "--window-size=1280,900", "--no-sandbox", "--disable-gpu", "--no-first-run",
 		"--disable-background-networking", "--disable-component-update", "--host-resolver-rules=MAP * ~NOTFOUND",
 		"--user-data-dir="+filepath.Join(harness.TempDir(), "chromium"), "--dump-dom", "file://"+file).Output())
 	title := regexp.MustCompile("<title>.*</title>").Find(dom)
-	if want := "<title>true true /registry/pods/a/ /registry/pods/b/</title>"; string(title) != want {
+	if want := "<title>failed:</title>"; string(title) != want {
 		step.Failf("got %s, want %s", title, want)
 	}
 }

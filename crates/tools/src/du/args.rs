@@ -17,7 +17,7 @@ const DEPTH_MAX: usize = 32;
 the root role, and space in $TMPDIR or /var/tmp."
 )]
 struct DuArgs {
-    /// levels of prefixes to show (default 3; 6 in the HTML page)
+    /// levels of prefixes to show (default 3; 8 in the HTML page)
     #[argh(option)]
     depth: Option<usize>,
     /// count only the keys that begin with this

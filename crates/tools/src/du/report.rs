@@ -1,4 +1,4 @@
-//! Prints the usage as text, JSON or an HTML page. Keys are untrusted, and stay text in all three.
+//! Prints the usage as text or JSON. Keys are untrusted, and stay text in both.
 
 use super::DuOptions;
 use super::scan::{KeyUsage, StoreUsage};
@@ -8,15 +8,12 @@ use serde_json::{Value, json};
 use std::fmt::Write as _;
 
 const DEPTH: usize = 3;
-const HTML_DEPTH: usize = 6;
-const LARGEST_KEYS: usize = 10;
+pub const LARGEST_KEYS: usize = 10;
 /// Children of a prefix that the text shows. The rest share one line.
 const TEXT_CHILDREN_MAX: usize = 10;
-/// The page leaves out prefixes with less than this fraction of the bytes, which bounds its size.
-const HTML_SHARE_MIN: u64 = 5_000;
 
-fn tree<'a>(usage: &'a StoreUsage, options: &'a DuOptions, depth: usize) -> PrefixNode<'a> {
-    PrefixNode::build(options.prefix.as_bytes(), &usage.keys, options.depth.unwrap_or(depth))
+fn tree<'a>(usage: &'a StoreUsage, options: &'a DuOptions) -> PrefixNode<'a> {
+    PrefixNode::build(options.prefix.as_bytes(), &usage.keys, options.depth.unwrap_or(DEPTH))
 }
 
 pub fn text(usage: &StoreUsage, options: &DuOptions) -> String {
@@ -32,7 +29,7 @@ pub fn text(usage: &StoreUsage, options: &DuOptions) -> String {
     let heading =
         |last| format!("\n     KEYS        LIVE         OLD  OLD REVS  PUTS/KEY  {last}\n");
     out += &heading("PREFIX");
-    push_tree(&mut out, &tree(usage, options, DEPTH), 0);
+    push_tree(&mut out, &tree(usage, options), 0);
     out += &heading("LARGEST KEYS");
     for (key, usage) in largest_keys(&usage.keys, LARGEST_KEYS) {
         push_row(&mut out, usage, 0, &printable(key));
@@ -64,31 +61,32 @@ fn push_row(out: &mut String, usage: &KeyUsage, level: usize, name: &str) {
 }
 
 pub fn json(usage: &StoreUsage, options: &DuOptions) -> Value {
-    document(usage, &tree(usage, options, DEPTH), 0)
+    let largest = largest_keys(&usage.keys, LARGEST_KEYS).into_iter();
+    let mut document = json_totals(usage);
+    document["tree"] = json_node(&tree(usage, options));
+    document["largest_keys"] =
+        largest.map(|it| json_usage("key", printable(&it.0), &it.1)).collect();
+    document
 }
 
-fn document(usage: &StoreUsage, tree: &PrefixNode<'_>, bytes_min: u64) -> Value {
-    let largest = largest_keys(&usage.keys, LARGEST_KEYS);
+pub fn json_totals(usage: &StoreUsage) -> Value {
     json!({
         "revision": usage.revision,
         "file_bytes": usage.size.total,
         "compaction_frees_bytes": usage.compactable_bytes,
         "defragmentation_frees_bytes": usage.size.free,
-        "tree": json_node(tree, bytes_min),
-        "largest_keys": Vec::from_iter(largest.iter().map(|it| json_usage("key", &it.0, &it.1))),
     })
 }
 
-fn json_node(node: &PrefixNode<'_>, bytes_min: u64) -> Value {
-    let children = node.children.iter().take_while(|child| child.usage.bytes() >= bytes_min);
-    let mut value = json_usage("prefix", node.prefix, &node.usage);
-    value["children"] = children.map(|child| json_node(child, bytes_min)).collect();
+fn json_node(node: &PrefixNode<'_>) -> Value {
+    let mut value = json_usage("prefix", printable(node.prefix), &node.usage);
+    value["children"] = node.children.iter().map(json_node).collect();
     value
 }
 
-fn json_usage(field: &str, name: &[u8], usage: &KeyUsage) -> Value {
+pub fn json_usage(field: &str, name: String, usage: &KeyUsage) -> Value {
     json!({
-        field: printable(name),
+        field: name,
         "keys": usage.keys,
         "live_bytes": usage.live_bytes,
         "old_bytes": usage.old_bytes,
@@ -97,15 +95,9 @@ fn json_usage(field: &str, name: &[u8], usage: &KeyUsage) -> Value {
     })
 }
 
-pub fn html(usage: &StoreUsage, options: &DuOptions) -> String {
-    let tree = tree(usage, options, HTML_DEPTH);
-    let data = document(usage, &tree, tree.usage.bytes() / HTML_SHARE_MIN).to_string();
-    // Without a "<", no key can end the script element that holds it.
-    include_str!("treemap.html").replace("USAGE_JSON", &data.replace('<', "\\u003c"))
-}
-
 #[cfg(test)]
 mod tests {
+    use super::super::page::html;
     use super::super::scan::{scan, tests::database};
     use super::*;
 

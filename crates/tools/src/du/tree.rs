@@ -3,12 +3,13 @@
 use super::scan::KeyUsage;
 use std::cmp::Reverse;
 
-type Keys<'a> = &'a [(Box<[u8]>, KeyUsage)];
+pub type Keys<'a> = &'a [(Box<[u8]>, KeyUsage)];
 
 /// The keys that begin with one prefix.
 #[derive(Debug)]
 pub struct PrefixNode<'a> {
     pub prefix: &'a [u8],
+    pub keys: Keys<'a>,
     pub usage: KeyUsage,
     /// The longer prefixes, largest first. Keys without a further slash are in none of them.
     pub children: Vec<PrefixNode<'a>>,
@@ -17,13 +18,11 @@ pub struct PrefixNode<'a> {
 impl<'a> PrefixNode<'a> {
     /// Builds `depth` levels below `prefix`, from keys that are sorted and all begin with it.
     pub fn build(prefix: &'a [u8], keys: Keys<'a>, depth: usize) -> PrefixNode<'a> {
-        let mut node = PrefixNode { prefix, usage: KeyUsage::default(), children: Vec::new() };
+        let mut node =
+            PrefixNode { prefix, keys, usage: KeyUsage::default(), children: Vec::new() };
         let mut rest = keys;
         while let Some((key, usage)) = rest.first() {
-            // A leading slash belongs to the first level: "/registry/", not "/".
-            let from = prefix.len().max(1);
-            let slash = key.iter().skip(from).position(|byte| *byte == b'/').filter(|_| depth > 0);
-            let Some(longer) = slash.map(|at| &key[..=from + at]) else {
+            let Some(longer) = node.child_prefix(key).filter(|_| depth > 0) else {
                 node.usage += *usage;
                 rest = &rest[1..];
                 continue;
@@ -37,10 +36,20 @@ impl<'a> PrefixNode<'a> {
         node.children.sort_by_key(|child| Reverse(child.usage.bytes()));
         node
     }
+
+    /// The prefix of `key` on the next level, if it has a further slash.
+    pub fn child_prefix(&self, key: &'a [u8]) -> Option<&'a [u8]> {
+        // A leading slash belongs to the first level: "/registry/", not "/".
+        let from = self.prefix.len().max(1);
+        key.iter().skip(from).position(|byte| *byte == b'/').map(|at| &key[..=from + at])
+    }
 }
 
 /// The `count` keys that take the most bytes with their old revisions, largest first.
-pub fn largest_keys(keys: Keys<'_>, count: usize) -> Vec<&(Box<[u8]>, KeyUsage)> {
+pub fn largest_keys<'a>(
+    keys: impl IntoIterator<Item = &'a (Box<[u8]>, KeyUsage)>,
+    count: usize,
+) -> Vec<&'a (Box<[u8]>, KeyUsage)> {
     let mut largest: Vec<&(Box<[u8]>, KeyUsage)> = Vec::with_capacity(count + 1);
     for key in keys {
         let rank = largest.partition_point(|other| other.1.bytes() >= key.1.bytes());
