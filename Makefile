@@ -22,7 +22,7 @@ RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc))))
 export RUST_TEST_THREADS
 
 .DEFAULT_GOAL := help
-.PHONY: help build release packages installs operations chart kubelet check test unit it sim e2e diff deploy-test \
+.PHONY: help build release packages installs operations chart kubelet check test test-ignored unit it sim e2e diff deploy-test \
 	kill mixed chaos swap-test random-ops versus power-cut e2e-run e2e-short clients patroni kubernetes kubernetes-storage \
 	incidents inspection-test bench fuzz cluster run fmt lint fix verify clean ci field door judge judges
 
@@ -57,8 +57,16 @@ check: ## Type-check everything, tests included
 
 test: ## All Rust tests, then tiers 1 and 2 of etcd's suite against the ledger
 	$(CARGO_TEST) --no-fail-fast
+	if ((EUID == 0)); then $(CARGO_TEST) --test it -- --ignored; fi
 	cd e2e && go test ./...
 	$(COMPAT) --binary "$(DEBUG_BINARY)" --tier 1 --tier 2 $(ARGS)
+
+test-ignored: ## The Rust tests that need etcd or root, which cargo reports as ignored; as root
+	cd e2e && go build -o bin/etcd go.etcd.io/etcd/server/v3 && go mod download go.etcd.io/etcd/tests/v3
+	cargo test --locked --lib --test it --no-run
+	RUSD_ETCD_BIN="$(CURDIR)/e2e/bin/etcd" \
+		RUSD_ETCD_FIXTURES="$$(cd e2e && go list -m -f '{{.Dir}}' go.etcd.io/etcd/tests/v3)/fixtures" \
+		unshare --net sh -c 'ip link set lo up && $(CARGO_TEST) --no-fail-fast --lib --test it -- --ignored'
 
 unit: ## Unit tests: CRATE=mvcc for one of crates/, RUN=part of a name
 	$(CARGO_TEST) --lib $(if $(CRATE),--package rusd-$(CRATE)) $(RUN)
@@ -99,7 +107,7 @@ versus: ## The same faults on etcd and on rusd, as clientv3 sees them: SEED= SEE
 power-cut: ## Power cuts on ext4 and XFS lose no acknowledged write: SEED= ARGS="--cuts 300", as root
 	scripts/judge.sh power-cut --seed $(SEED) $(ARGS)
 
-incidents: ## Ten incidents under the Kubernetes workload; one command must name each cause: ARGS="--show --only hot"
+incidents: ## Twelve incidents under the Kubernetes workload; one command must name each cause: ARGS="--show --only hot"
 	scripts/judge.sh incidents $(ARGS)
 
 inspection-test: ## rusd top in tmux, rusd du, CPU profiles under load, and the Grafana dashboard

@@ -70,8 +70,8 @@ const CLOCK_READERS: &[(&str, &str)] = &[
     ("crates/rafthttp/src/", "starts of intervals on tokio's clock"),
     ("crates/transport/src/tls/self_cert.rs", "the first day of a certificate"),
 ];
-/// What stands nowhere, in tests neither.
-const NOWHERE: &[&str] = &["todo!", "unimplemented!", "#[ignore"];
+/// What stands nowhere, in tests neither. An ignored test must give its reason.
+const NOWHERE: &[&str] = &["todo!", "unimplemented!", "#[ignore]"];
 /// What stands nowhere but in tests; `main` writes to its streams by name.
 const PRINTS: &[&str] = &["println!", "eprintln!", "print!", "eprint!", "dbg!"];
 /// Columns of a line of Rust.

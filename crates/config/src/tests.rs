@@ -204,13 +204,17 @@ fn cli_bad_input() {
     }
 }
 
+fn real_etcd() -> String {
+    std::env::var("RUSD_ETCD_BIN").expect("RUSD_ETCD_BIN names etcd 3.5.17")
+}
+
 #[test]
+#[ignore = "needs etcd: make test-ignored"]
 fn cli_bad_input_like_the_real_etcd() {
-    let Ok(bin) = std::env::var("RUSD_ETCD_BIN") else {
-        return;
-    };
-    let dir = tempfile::tempdir().unwrap();
-    for (words, code, want) in bad() {
+    let (bin, dir) = (real_etcd(), tempfile::tempdir().unwrap());
+    // etcd has the v2v3 emulation, which rusd rejects.
+    let shared = bad().filter(|(words, ..)| !words.contains(&"--experimental-enable-v2v3=/v2"));
+    for (words, code, want) in shared {
         let child = Process::new("timeout")
             .args(["5", &bin])
             .args(&words)
@@ -245,11 +249,13 @@ fn cli_flag_names_are_etcds() {
             .collect();
         assert!(beyond.is_empty(), "{version} has {beyond:?}");
     }
+}
+
+#[test]
+#[ignore = "needs etcd: make test-ignored"]
+fn cli_help_has_the_flags_of_the_real_etcd() {
     let minor = Release::default().minor();
-    let Ok(bin) = std::env::var("RUSD_ETCD_BIN") else {
-        return;
-    };
-    let output = Process::new(bin).arg("--help").output().unwrap();
+    let output = Process::new(real_etcd()).arg("--help").output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     let names = |text: &str| -> BTreeSet<String> {
         text.lines()

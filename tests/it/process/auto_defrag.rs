@@ -3,7 +3,6 @@
 use super::daemon::{Member, single_with};
 use rusd::pb::etcdserverpb as rpc;
 use rusd::pb::etcdserverpb::alarm_request::AlarmAction;
-use std::time::Duration;
 
 const FINISHED: &str = "rusd_auto_defrag_total{result=\"finished\"}";
 
@@ -34,8 +33,10 @@ async fn auto_defrag_shrinks_the_file_unless_disabled_and_leaves_alarms() {
     fill_and_free(&member, 0).await;
     let no_space = rpc::AlarmType::Nospace as i32;
     let raised = member.alarm(AlarmAction::Activate, member.id().await, no_space).await;
-    // Longer than a run would take to become due.
-    tokio::time::sleep(Duration::from_secs(15)).await;
+    // A member without the setting, whose run becomes due later, shows that the time has passed.
+    let control = single_with(&["--quota-backend-bytes=130000000"], "").await;
+    fill_and_free(&control, 0).await;
+    control.measures(FINISHED, "1").await;
     assert!(file_bytes(&member) > 110_000_000);
 
     member.set("ETCD_AUTO_DEFRAG", "true");

@@ -35,6 +35,24 @@ pub(super) fn replay(member: &Member) -> Replay {
     }
 }
 
+/// The index of the newest committed snapshot in a running member's WAL. It reads a copy, since
+/// the member holds the lock, and returns 0 if that copy is torn.
+fn recorded_snapshot(member: &Member) -> u64 {
+    let copy = tempfile::tempdir().unwrap();
+    for segment in names(member, "wal", ".wal") {
+        fs::copy(&segment, copy.path().join(segment.file_name().unwrap())).unwrap();
+    }
+    let Ok(log) = rusd_storage::wal::read(copy.path(), &mut |_, _| {}) else { return 0 };
+    let indexes = log.snapshots.iter().map(|(index, _)| *index);
+    indexes.filter(|index| *index <= log.hard_state.commit).max().unwrap_or(0)
+}
+
+/// Waits until a member under load has applied this many more entries.
+async fn advances(member: &Member, entries: u64) {
+    let goal = member.status().await.raft_applied_index + entries;
+    member.until("advanced", async || member.status().await.raft_applied_index >= goal).await;
+}
+
 /// What etcd's own check at its start asks of a directory whose member is down: the file is whole,
 /// not ahead of the log's commit index and not behind its newest snapshot (etcd v3.5.17
 /// `server/verify/verify.go`). The file's index and that of the snapshot.
@@ -64,11 +82,8 @@ async fn kills_leave_a_directory_that_an_etcd_would_take() {
         member.run("").await;
         assert!(member.data_dir().join("member/snap/db").exists());
         let load = Load::start(&member);
-        let before = names(&member, "snap", ".snap").pop();
-        let newer = async || names(&member, "snap", ".snap").pop() > before;
-        member.until("a new snapshot", newer).await;
-        // The log records it a moment after its file is there.
-        tokio::time::sleep(Duration::from_millis(300 + 170 * round)).await;
+        member.until("a new snapshot", async || recorded_snapshot(&member) > snapped).await;
+        advances(&member, 1 + 17 * round).await;
         member.kill();
         let acknowledged = load.finish().await;
         let (index, newest) = verify(&member);
@@ -103,6 +118,7 @@ async fn a_full_disk_costs_the_checkpoint_and_not_the_member() {
     let mut member = single_with(&["--snapshot-count", "20"], failing).await;
     for i in 0..60 {
         member.put_bytes(format!("key/{i}"), 100).await.unwrap();
+        // Spreads the puts over several checkpoints.
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     member.logged("failed to write a checkpoint").await;
@@ -111,8 +127,7 @@ async fn a_full_disk_costs_the_checkpoint_and_not_the_member() {
     let file = || File::open(member.data_dir().join("member/snap/db")).unwrap();
     let written = async || import::consistent_index(&file()).is_ok_and(|at| at >= 60);
     member.until("a checkpoint", written).await;
-    // The log records a snapshot a moment after its file is there.
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    member.until("a recorded snapshot", async || recorded_snapshot(&member) >= 20).await;
     member.kill();
     let (index, newest) = verify(&member);
     assert!(index >= 60 && newest >= 20, "{index}, {newest}");
@@ -191,7 +206,7 @@ async fn a_deletion_that_is_compacted_at_once_stays_one() {
         member.put_bytes(format!("load/{i:02}"), 300).await.unwrap();
     }
     for round in 0..6u64 {
-        // In the file, or about to be.
+        // The pauses vary where the deletion and the kill fall between two checkpoints.
         tokio::time::sleep(Duration::from_millis(70 * round)).await;
         let key = format!("load/{round:02}");
         let delete = rpc::DeleteRangeRequest { key: key.into(), ..Default::default() };
@@ -221,9 +236,13 @@ async fn a_cluster_goes_on_through_snapshots_and_kills() {
     let mut members = start(members(3, &["--snapshot-count", "100"]), "").await;
     for round in 0..3 {
         let load = Load::start(&members[(round + 1) % 3]);
-        tokio::time::sleep(Duration::from_millis(600)).await;
+        advances(&members[round], 150).await;
         members[round].kill();
-        tokio::time::sleep(Duration::from_millis(600)).await;
+        // The load may end with its leader, so these puts carry the others past a snapshot.
+        let survivor = &members[(round + 1) % 3];
+        for _ in 0..110 {
+            survivor.until("written", async || survivor.put("filler", "").await.is_ok()).await;
+        }
         let acknowledged = load.finish().await;
         verify(&members[round]);
         members[round].run("").await;

@@ -302,11 +302,10 @@ async fn member_stays_in_its_directory_when_a_backup_takes_the_path() {
 }
 
 #[tokio::test]
+#[ignore = "needs root: make test-ignored"]
 async fn service_user_starts_after_root_has_run_the_member() {
     const SERVICE_USER: u32 = 4711;
-    if !rustix::process::geteuid().is_root() {
-        return eprintln!("skipped: needs root");
-    }
+    assert!(rustix::process::geteuid().is_root(), "needs root");
     let mut member = members(1, &["--snapshot-count=10"]).remove(0);
     let mut expected = 1;
     for user in [Some(SERVICE_USER), None, Some(SERVICE_USER), Some(SERVICE_USER)] {

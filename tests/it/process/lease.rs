@@ -123,13 +123,13 @@ async fn lease_keeper_panics_and_locks_stay_with_their_holders() {
     let mut waiters = Vec::new();
     for id in 2..=SESSIONS {
         waiters.push(take(id));
-        while read(&member, "held/").await.len() < id as usize {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        let is_queued = async || read(&member, "held/").await.len() >= id as usize;
+        member.until("queued", is_queued).await;
     }
     member.measures("rusd_actor_restarts_total{actor=\"LeaseKeeper\"}", "2").await;
-    // Longer than any lease lives without its renewals, the extension included.
-    tokio::time::sleep(Duration::from_secs(9)).await;
+    // This lease outlasts any session without its renewals, the extension included.
+    grant(&member, SESSIONS + 1, 9).await;
+    expires(&member, SESSIONS + 1).await;
     let before = renewals.load(Ordering::Relaxed);
     assert!(waiters.iter().all(|waiter| !waiter.is_finished()), "held/1 is still the holder");
     assert_eq!(read(&member, "held/").await.len(), SESSIONS as usize);
@@ -191,15 +191,17 @@ async fn followers_forward_and_an_expiry_happens_once() {
         assert_eq!(renew(member, 6).await.unwrap(), 0, "no such lease");
         assert_eq!(remaining(member, 6).await, -1);
     }
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    assert!(remaining(other, 5).await <= 1);
+    other.until("nearly expired", async || remaining(other, 5).await <= 1).await;
     assert_eq!(renew(other, 5).await.unwrap(), 4);
     let before = at.status().await.header.unwrap().revision;
     assert!(expires(one, 5).await > Duration::from_secs(3), "renewed through a follower");
-    // Long enough for a second revoke, which the keeper proposes after 3 s.
-    tokio::time::sleep(Duration::from_secs(4)).await;
+    // Outlasts a second revoke, which the keeper proposes after 3 s.
+    grant(at, 7, 4).await;
+    expires(at, 7).await;
     for member in &members {
-        assert_eq!(member.status().await.header.unwrap().revision, before + 1);
+        assert!(!is_there(member, 7).await);
+        // One revision for each expiry, and one for the put.
+        assert_eq!(member.status().await.header.unwrap().revision, before + 3);
         assert_eq!(remaining(member, 5).await, -1);
     }
 }
@@ -209,8 +211,7 @@ async fn a_new_leader_extends_leases() {
     let mut members = cluster(3, "").await;
     let [at, rest @ ..] = roles(&members).await;
     grant(&members[at], 8, 5).await;
-    tokio::time::sleep(Duration::from_secs(4)).await;
-    assert!(remaining(&members[at], 8).await <= 1);
+    members[at].until("nearly expired", async || remaining(&members[at], 8).await <= 1).await;
     members[at].kill();
     let next = leader(&members, &rest).await;
     let follower = if next == rest[0] { rest[1] } else { rest[0] };

@@ -365,8 +365,9 @@ async fn self_signed_pairs() {
 
 /// With `RUSD_ETCD_FIXTURES` set to etcd's `tests/fixtures`: every certificate there behaves.
 #[tokio::test]
+#[ignore = "needs etcd's certificates: make test-ignored"]
 async fn etcds_own_fixtures() {
-    let Ok(dir) = std::env::var("RUSD_ETCD_FIXTURES") else { return };
+    let dir = std::env::var("RUSD_ETCD_FIXTURES").expect("RUSD_ETCD_FIXTURES is set");
     let dir = PathBuf::from(dir);
     let fixture = |name: &str, ca: &str| TlsInfo {
         cert_file: Some(dir.join(format!("{name}.crt"))),
