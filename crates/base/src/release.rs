@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 pub const DEFAULT: &str = "3.5.17";
 
 /// What a minor version of etcd 3 has, as far as it matters to others than the flags, whose table
-/// has its own column for it (`cli/flags.rs`).
+/// has its own column for it (`crates/config/src/flags.rs`).
 #[derive(Debug, PartialEq, Eq)]
 pub struct Minor {
     /// The 6 of 3.6.

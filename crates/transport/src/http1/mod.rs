@@ -4,7 +4,7 @@
 //! `docs/decisions/http1-server.md`.
 //!
 //! One request after the other: `head` reads what is asked, `body` brings what follows to the page,
-//! `answer` writes what the page says.
+//! `response` writes what the page says.
 
 mod body;
 mod head;
