@@ -28,6 +28,7 @@ fn main() {
     let (invocation, self_join) = parse(&args, &env);
     let code = match invocation {
         Invocation::Command(command) => run(*command, self_join),
+        Invocation::Audit(options) => rusd_tools::audit::run(&options),
         Invocation::Cluster(options) => rusd_tools::cluster::run(&options),
     };
     rusd_obs::log::exit(code);

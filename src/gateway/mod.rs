@@ -286,7 +286,10 @@ async fn refuse_named(
     let is_named = peer.and_then(|peer| peer.common_name.as_ref()).is_some();
     if is_named && services.is_auth_enabled() {
         let path = decode(request.uri().path());
-        if path.starts_with(ROOT) || path.starts_with(ROOT_BEFORE) {
+        if let Some(rest) = path.strip_prefix(ROOT).or_else(|| path.strip_prefix(ROOT_BEFORE)) {
+            if let Some(route) = schema::route(&format!("{ROOT}{rest}")) {
+                services.record_denial(route.method, peer, NAMED_BY_CERTIFICATE);
+            }
             return failure(StatusCode::BAD_REQUEST, NAMED_BY_CERTIFICATE);
         }
     }

@@ -499,6 +499,9 @@ pub const USAGE: &str = "Usage:
   rusd du DATA-DIR | SNAPSHOT-FILE | --endpoints URLS
     Show what fills the store of any etcd, by key prefix.
 
+  rusd audit [--key KEY] FILES
+    Merge and search the members' audit logs.
+
   rusd cluster ready [--members NAMES]
     Wait until every voter of a cluster, rusd or etcd, is healthy.
 

@@ -102,6 +102,7 @@ static METHODS: &[Method] = &numbered([
     method("grpc.health.v1.Health", "Check", Kind::Unary),
     method("grpc.health.v1.Health", "Watch", Kind::ServerStream),
     method("rusdpb.Stats", "Stats", Kind::Unary),
+    method("rusdpb.Monitor", "Report", Kind::Unary),
     method("etcdserverpb.KV", "RangeStream", Kind::ServerStream),
 ]);
 

@@ -1,4 +1,4 @@
-//! The tables of calls by client, by prefix and by key.
+//! The tables of calls by client, by prefix, by both and by key.
 
 use crate::client::Client;
 use crate::heavy_table::HeavyTable;
@@ -11,6 +11,8 @@ use rusd_pb::rusdpb;
 const CLIENTS_MAX: u16 = 1024;
 /// Rows by prefix, of 1.2 KiB each.
 const PREFIXES_MAX: u16 = 2048;
+/// Rows by client and prefix, of 1.2 KiB each.
+const CLIENT_PREFIXES_MAX: u16 = 1024;
 /// Rows by key, of 0.4 KiB each.
 const HOT_KEYS_MAX: u16 = 512;
 /// A call weighs its duration in microseconds, and this much more, so that streams count too.
@@ -47,6 +49,14 @@ struct PrefixRow {
 }
 
 #[derive(Clone)]
+struct ClientPrefixRow {
+    client: Client,
+    prefix: InlineKey,
+    since: u64,
+    usage: Usage,
+}
+
+#[derive(Clone)]
 struct KeyRow {
     key: InlineKey,
     since: u64,
@@ -56,12 +66,13 @@ struct KeyRow {
     bytes: u64,
 }
 
-/// The three tables, and the sum of all calls.
+/// The tables, and the sum of all calls.
 #[derive(Clone)]
 pub struct CallTables {
     total: Usage,
     clients: HeavyTable<ClientRow>,
     prefixes: HeavyTable<PrefixRow>,
+    client_prefixes: HeavyTable<ClientPrefixRow>,
     hot_keys: HeavyTable<KeyRow>,
     /// The latest time at which rows were reported. New rows are not dated before it.
     reported_at: u64,
@@ -73,6 +84,7 @@ impl Default for CallTables {
             total: Usage::default(),
             clients: HeavyTable::new(CLIENTS_MAX),
             prefixes: HeavyTable::new(PREFIXES_MAX),
+            client_prefixes: HeavyTable::new(CLIENT_PREFIXES_MAX),
             hot_keys: HeavyTable::new(HOT_KEYS_MAX),
             reported_at: 0,
         }
@@ -89,8 +101,8 @@ impl CallTables {
         self.total.add(method.index, &counts);
 
         let create = || ClientRow { client: client.clone(), since, usage: Usage::default() };
-        let hash = self.clients.hash(client.row_key());
-        self.clients.add(hash, weight, now, create).usage.add(method.index, &counts);
+        let client_hash = self.clients.hash(client.row_key());
+        self.clients.add(client_hash, weight, now, create).usage.add(method.index, &counts);
 
         let Some(key) = key else { return };
         let prefix = prefix_of(key);
@@ -100,11 +112,21 @@ impl CallTables {
             last_client: Client::default(),
             usage: Usage::default(),
         };
-        let row = self.prefixes.add(self.prefixes.hash(prefix), weight, now, create);
+        let prefix_hash = self.prefixes.hash(prefix);
+        let row = self.prefixes.add(prefix_hash, weight, now, create);
         row.usage.add(method.index, &counts);
         if row.last_client != client {
             row.last_client = client.clone();
         }
+
+        let create = || ClientPrefixRow {
+            client: client.clone(),
+            prefix: InlineKey::new(prefix),
+            since,
+            usage: Usage::default(),
+        };
+        let hash = self.client_prefixes.hash((client_hash, prefix_hash));
+        self.client_prefixes.add(hash, weight, now, create).usage.add(method.index, &counts);
 
         if is_single_key {
             let create = || KeyRow {
@@ -155,6 +177,20 @@ impl CallTables {
             last_client: Some(row.last_client.to_message()),
         };
         self.prefixes.heaviest(limit, self.reported_at).map(message).collect()
+    }
+
+    pub fn client_prefixes(&self, limit: usize) -> Vec<rusdpb::ClientPrefixRow> {
+        let message = |row: &ClientPrefixRow| rusdpb::ClientPrefixRow {
+            client: Some(row.client.to_row_message()),
+            prefix: row.prefix.to_bytes(),
+            since_micros: row.since,
+            usage: Some(row.usage.to_message()),
+        };
+        self.client_prefixes.heaviest(limit, self.reported_at).map(message).collect()
+    }
+
+    pub fn client_prefixes_evicted(&self) -> u64 {
+        self.client_prefixes.evicted()
     }
 
     pub fn hot_keys(&self, limit: usize) -> Vec<rusdpb::KeyRow> {

@@ -1,5 +1,6 @@
 //! Chooses the command that the process runs.
 
+use crate::audit::{self, AuditOptions};
 use crate::check::args::{self as check, CheckTarget, UNCHECKED};
 use crate::cluster::{self, ClusterOptions};
 use crate::du::{self, DuOptions};
@@ -67,6 +68,7 @@ pub enum Command {
 #[derive(Debug)]
 pub enum Invocation {
     Command(Box<Command>),
+    Audit(Box<AuditOptions>),
     Cluster(Box<ClusterOptions>),
 }
 
@@ -75,6 +77,7 @@ impl Invocation {
     pub fn parse(args: &[String], env: &[(String, String)], default_host: DefaultHost<'_>) -> Self {
         let rest = args.get(2..).unwrap_or_default();
         let parsed = match args.get(1).map(String::as_str) {
+            Some("audit") => audit::parse(rest, &local_now(env)).map(Box::new).map(Self::Audit),
             Some("cluster") => cluster::parse(rest, env).map(Box::new).map(Self::Cluster),
             Some("help") => Ok(help::of(rest, |args| Self::parse(args, env, default_host))),
             _ => Ok(Self::Command(parse(args, env, default_host).into())),
@@ -100,9 +103,7 @@ pub fn parse(args: &[String], env: &[(String, String)], default_host: DefaultHos
             (grpc_proxy_args::grpc_proxy(rest).map(Box::new).map(command), 1)
         }
         Some("history") => {
-            let now = jiff::Timestamp::UNIX_EPOCH + SystemClock.unix();
-            let now = now.to_zoned_datetime(local_zone(env));
-            (history::history(rest, env, now).map(Box::new).map(Command::History), 1)
+            (history::history(rest, env, local_now(env)).map(Box::new).map(Command::History), 1)
         }
         Some("help") => return help::of(rest, |args| parse(args, env, default_host)),
         Some(word) if !word.is_empty() && !word.starts_with('-') => return help::unknown(word),
@@ -116,6 +117,10 @@ fn early_exit(stop: Stop, usage_error_code: i32) -> Command {
         Stop::Help(text) => Command::Print(text),
         Stop::Refused(stderr) => Command::Exit { stderr, code: usage_error_code },
     }
+}
+
+fn local_now(env: &[(String, String)]) -> jiff::ZonedDateTime {
+    (jiff::Timestamp::UNIX_EPOCH + SystemClock.unix()).to_zoned_datetime(local_zone(env))
 }
 
 /// The system's zone, which is UTC if none is configured. If `TZ` names one that cannot be found it

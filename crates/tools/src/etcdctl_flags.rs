@@ -100,7 +100,8 @@ fn reject_unsupported(flags: &[String], env: &[(String, String)]) -> Result<(), 
     }
 }
 
-fn spell_out(word: &str) -> String {
+/// Replaces etcdctl's short flags by their long names.
+pub(crate) fn spell_out(word: &str) -> String {
     match word.strip_prefix("-w") {
         Some("") => "--write-out".to_owned(),
         Some("json" | "=json") => "--write-out=json".to_owned(),

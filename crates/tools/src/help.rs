@@ -4,7 +4,8 @@ use crate::Command;
 use rusd_config::flags::USAGE;
 
 /// Every command, and `--version`, which people also try as one.
-pub const COMMANDS: [&str; 17] = [
+pub const COMMANDS: [&str; 18] = [
+    "audit",
     "check",
     "check-data",
     "cluster",

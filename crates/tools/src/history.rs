@@ -1,7 +1,7 @@
 //! `rusd history`: its commands with their streams, signals and exit codes.
 
 pub mod args;
-mod point_flags;
+pub(crate) mod point_flags;
 mod understood;
 
 use args::{History, Verb};

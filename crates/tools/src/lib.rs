@@ -2,6 +2,7 @@
 //! them. They parse arguments, print, and return an exit code. They never start a member or write
 //! to a member's data directory.
 
+pub mod audit;
 pub mod check;
 pub mod cluster;
 mod command;

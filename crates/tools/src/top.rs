@@ -7,7 +7,9 @@
 mod args;
 mod live;
 mod member;
+mod members_view;
 mod monitor;
+mod query;
 mod rates;
 mod report;
 mod screen;
@@ -19,6 +21,7 @@ pub use args::TopOptions;
 pub(crate) use args::parse;
 
 use monitor::ClusterMonitor;
+use rusd_pb::rusdpb::stats_request::Section;
 use std::io::{ErrorKind, IsTerminal as _, Write as _, stderr, stdin, stdout};
 use views::View;
 
@@ -39,18 +42,24 @@ async fn try_run(options: &TopOptions) -> Result<(), String> {
 
 async fn print_once(options: &TopOptions) -> Result<(), String> {
     let views = options.view.map_or(View::ALL.to_vec(), |view| vec![view]);
-    let sections = views.iter().filter_map(|view| view.section()).collect();
+    let sections = match options.query.drill_down {
+        Some(_) => vec![Section::Clients, Section::Prefixes],
+        None => views.iter().filter_map(|view| view.section()).collect(),
+    };
     let monitor = ClusterMonitor::start(&options.connection, options.interval, sections).await?;
     let members = monitor.first_results().await;
     member::require_a_report(&members)?;
-    for problem in members.iter().filter_map(member::MemberStatus::problem) {
-        let _ = writeln!(stderr(), "Warning: not counted: {problem}");
+    for member in &members {
+        let Some(problem) = member.problem() else { continue };
+        let effect = if member.error.is_some() { "not counted: " } else { "" };
+        let _ = writeln!(stderr(), "Warning: {effect}{problem}");
     }
-    let mut tables = Vec::from_iter(views.iter().map(|it| (*it, it.table(&members, options.sort))));
+    let mut tables =
+        Vec::from_iter(views.iter().map(|it| (*it, it.table(&members, &options.query))));
     tables.iter_mut().for_each(|(_, table)| table.truncate(options.limit));
     let text = match options.is_json {
         true => {
-            format!("{}\n", report::json(&tables, &View::Members.table(&members, options.sort)))
+            format!("{}\n", report::json(&tables, &members_view::table(&members)))
         }
         false => report::text(&tables),
     };

@@ -129,8 +129,22 @@ var incidents = []incident{
 	},
 	{
 		name: "a key is overwritten by hand", culprit: "alice",
-		cause:    func(ctx context.Context, conn *grpc.ClientConn, _ int) { call(ctx, conn, put(changedKey, 100)) },
-		auditKey: changedKey,
-		want:     map[string]any{"common_name": "alice", "method": "Put"},
+		cause:   func(ctx context.Context, conn *grpc.ClientConn, _ int) { call(ctx, conn, put(changedKey, 100)) },
+		command: "audit --key " + changedKey + " " + auditLogs,
+		want:    map[string]any{"common_name": "alice", "method": "Put"},
+	},
+	{
+		name: "a key is deleted with its prefix", culprit: "cleanup-script",
+		cause: func(ctx context.Context, conn *grpc.ClientConn, _ int) {
+			call(ctx, conn, putMany(secretsPrefix, 0, secrets))
+			call(ctx, conn, &pb.DeleteRangeRequest{Key: []byte(secretsPrefix), RangeEnd: end(secretsPrefix)})
+		},
+		command: "audit --deletions --key " + secretsPrefix + "default/7 " + auditLogs,
+		want:    map[string]any{"common_name": "cleanup-script", "method": "DeleteRange", "deleted": secrets},
+	},
+	{
+		name: "the leader is lost", losesQuorum: true,
+		command: "top --once --view members", rows: "members",
+		want: map[string]any{"member": "m1", "state": "no leader"},
 	},
 }

@@ -20,7 +20,7 @@ import (
 
 var Command = harness.Command{
 	Name:     "incidents",
-	Help:     "ten incidents on top of the Kubernetes workload: one command names each cause within 10 s",
+	Help:     "twelve incidents on top of the Kubernetes workload: one command names each cause within 10 s",
 	Programs: []harness.Program{{Flag: "rusd", Binary: "failpoints", Usage: "rusd, built with its failpoints"}},
 	Run:      run,
 }
@@ -38,6 +38,8 @@ const (
 	runSlice = 3 * time.Second
 	// shownLines is how much of a command's text output --show prints.
 	shownLines = 12
+	// auditLogs are the members' files, in the directory where the commands run.
+	auditLogs = "m1.audit m2.audit m3.audit"
 )
 
 // An incident is a fault, and the command that reveals it.
@@ -47,12 +49,14 @@ type incident struct {
 	culprit string
 	// failpoints are set on the member m2.
 	failpoints string
+	// losesQuorum kills m2 and m3, after which the workload fails.
+	losesQuorum bool
 	// cause runs once if pause is zero, and otherwise in a loop with that pause.
 	cause func(ctx context.Context, conn *grpc.ClientConn, round int)
 	pause time.Duration
-	// command is rusd's arguments. Without any, auditKey is looked up in the audit logs instead.
-	command, auditKey string
-	// rows is the field of the command's JSON output whose first row must name the cause.
+	// command is rusd's arguments.
+	command string
+	// rows is the field of the command's JSON output whose first row must name the cause. Without it, the first line must.
 	rows string
 	// want has values that the row must have, by paths such as "client.common_name".
 	want map[string]any
@@ -88,13 +92,11 @@ func run(f *harness.Flags) {
 	cases.End()
 }
 
-func auditLog(member *harness.Node) string { return filepath.Join(member.Cwd, member.Name+".audit") }
-
 func (i incident) play(rusd string, config k8s.Config, show bool) {
 	members := harness.Cluster(k8s.ClusterOptions(rusd, 3))
 	defer harness.Discard(members)
 	for _, member := range members {
-		member.Args = append(member.Args, "--audit-log", auditLog(member))
+		member.Args = append(member.Args, "--audit-log", filepath.Join(members[0].Cwd, member.Name+".audit"))
 	}
 	if i.failpoints != "" {
 		members[1].Env = append(members[1].Env, "FAILPOINTS="+i.failpoints)
@@ -112,6 +114,10 @@ func (i incident) play(rusd string, config k8s.Config, show bool) {
 		}
 	})
 	began := time.Now()
+	if i.losesQuorum {
+		members[1].Kill()
+		members[2].Kill()
+	}
 	cause := background(func() { i.plant(ctx, members[2]) })
 	time.Sleep(headStart)
 	err := harness.Eventually(diagnosisLimit-headStart, func() error { return i.check(i.diagnose(members)) })
@@ -122,7 +128,9 @@ func (i incident) play(rusd string, config k8s.Config, show bool) {
 	}
 	end()
 	step.Must(<-cause)
-	step.Must(<-workload)
+	if failure := <-workload; !i.losesQuorum {
+		step.Must(failure)
+	}
 	step.Must(err)
 	if elapsed > diagnosisLimit {
 		step.Failf("the cause was named only after %v", elapsed)
@@ -148,28 +156,20 @@ func (i incident) plant(ctx context.Context, member *harness.Node) {
 	}
 }
 
-func (i incident) commandLine() string {
-	if i.command == "" {
-		return "grep -h " + i.auditKey + " *.audit"
-	}
-	return "rusd " + i.command
-}
+func (i incident) commandLine() string { return "rusd " + i.command }
 
 // output runs the incident's command against the first member.
 func (i incident) output(members []*harness.Node, flags ...string) []byte {
-	if i.command == "" {
-		// Finding nothing is no error: the line may not be written yet.
-		out, _ := exec.Command("grep", "-h", i.auditKey, auditLog(members[0]), auditLog(members[1]), auditLog(members[2])).Output()
-		return out
-	}
 	member := members[0]
 	file := func(flag string) string { return member.Args[slices.Index(member.Args, flag)+1] }
 	command := exec.Command(member.Bin, append(strings.Fields(i.command), flags...)...)
 	command.Env = []string{"TMPDIR=" + harness.TempDir(), "ETCDCTL_ENDPOINTS=https://" + member.Addr,
 		"ETCDCTL_CACERT=" + file("--trusted-ca-file"), "ETCDCTL_CERT=" + file("--cert-file"), "ETCDCTL_KEY=" + file("--key-file")}
-	out, err := command.CombinedOutput()
+	var stderr strings.Builder
+	command.Dir, command.Stderr = member.Cwd, &stderr
+	out, err := command.Output()
 	if err != nil {
-		step.Failf("%s: %v: %s", i.commandLine(), err, out)
+		step.Failf("%s: %v: %s", i.commandLine(), err, &stderr)
 	}
 	return out
 }

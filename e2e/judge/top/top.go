@@ -37,6 +37,7 @@ func run(f *harness.Flags) {
 	cases := f.Cases()
 	f.Parse()
 	cases.Run("every view", func() { everyView(f.Rusd) })
+	cases.Run("filter, totals and opened rows", func() { navigation(f.Rusd) })
 	cases.Run("members that fail", func() { failingMembers(f.Rusd) })
 	cases.Run("the terminal is restored", func() { exits(f.Rusd) })
 	cases.Run("users", func() { users(f.Rusd) })
@@ -111,6 +112,29 @@ func everyView(rusd string) {
 	once(rusd, []string{"--endpoints", n.Addr}, 1, "use --once")
 }
 
+func navigation(rusd string) {
+	n := harness.Single(harness.Opts{Bins: []string{rusd}})
+	defer n.End()
+	for _, key := range []string{"/queue/1", "/queue/2", "/other/1"} {
+		step.Get(n.Put(key, nil))
+	}
+	t := openTerminal(rusd, "top", "--endpoints", n.Addr)
+	defer t.close()
+	t.shows(`^m1 +ok +\d+ leader +\d+K +2G +[\d.]+[um]?s`, `^\(none\)`)
+	t.press("t")
+	t.shows(`^PREFIX +CALLS +IN `, `^/queue/ +2 `, `^/other/ +1 `)
+	// In a filter, q does not quit.
+	t.press("/que")
+	t.shows(`^Filter: que_`, `^PREFIX.*\n/queue/.*\n *\n`)
+	t.press("Enter")
+	t.press("Enter")
+	t.shows(`Clients of /queue/`, `^127\.0\.0\.1 +2 `)
+	t.press("Enter")
+	t.shows(`Prefixes of 127\.0\.0\.1`, `^/other/ +1 `)
+	t.press("Escape")
+	t.shows(`Clients by`)
+}
+
 func failingMembers(rusd string) {
 	nodes := harness.Started(harness.Opts{Bins: harness.Copies(3, rusd)})
 	defer harness.Discard(nodes)
@@ -144,7 +168,9 @@ func failingMembers(rusd string) {
 	learner := &harness.Node{Peer: fmt.Sprintf("http://127.0.0.1:%d", harness.FreePort())}
 	t.shows(fmt.Sprintf(`^%x +down .*started`, harness.AddMember(nodes[1], learner, true)))
 
-	harness.StopAll(nodes)
+	harness.StopAll(nodes[1:])
+	t.shows(`^m1 +no leader`, `^m2 +down .*refused`, `^m3 +down .*refused`)
+	harness.StopAll(nodes[:1])
 	t.shows(`^m1 +down`, `^m2 +down`, `^m3 +down`)
 	t.press("q")
 	t.isRestored(0)

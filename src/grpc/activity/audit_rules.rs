@@ -27,15 +27,16 @@ impl AuditClass {
             | "Campaign" | "Proclaim" | "Resign" => AuditClass::Write,
             "Range" | "RangeStream" | "Txn" | "LeaseTimeToLive" | "LeaseLeases" | "Leader"
             | "Observe" | "MemberList" | "Alarm" | "Status" | "Hash" | "HashKV" | "AuthStatus"
-            | "Stats" => AuditClass::Read,
+            | "Stats" | "Report" => AuditClass::Read,
             "Watch" | "LeaseKeepAlive" | "Check" => AuditClass::Routine,
             _ => AuditClass::Admin,
         }
     }
 
     /// The result of a call of this class that ended with `status`, apart from its proposals.
-    pub(super) fn result(self, status: &Status) -> AuditResult {
+    pub(super) fn result(self, method: &Method, status: &Status) -> AuditResult {
         match result_of_status(status) {
+            _ if is_caller_unknown(method, status) => AuditResult::Denied,
             AuditResult::Unknown if self != AuditClass::Admin => AuditResult::Failed,
             result => result,
         }
@@ -51,14 +52,32 @@ pub fn result_of_proposal(error: Error) -> AuditResult {
     }
 }
 
-fn result_of_status(status: &Status) -> AuditResult {
-    use Error::{AuthFailed, InvalidAuthToken, PermissionDenied, UserEmpty};
+/// Whether the user that was not found is the caller, as when a certificate names no user.
+fn is_caller_unknown(method: &Method, status: &Status) -> bool {
+    let looks_up_a_user =
+        method.name.starts_with("User") && !matches!(method.name, "UserAdd" | "UserList");
+    !looks_up_a_user
+        && [Error::UserNotFound.text(), "auth: user not found"].contains(&status.message())
+}
+
+pub(super) fn result_of_status(status: &Status) -> AuditResult {
+    use Error::{
+        AuthFailed, AuthOldRevision, InvalidAuthToken, NoPasswordUser, PermissionDenied, UserEmpty,
+    };
     // By text: the Lock, Election and Maintenance services give these errors the code Unknown, and
     // the last one has `auth:` before them.
     let text = |message: &'static str| message.trim_start_matches("etcdserver:");
-    let denials = [AuthFailed, InvalidAuthToken, PermissionDenied, UserEmpty];
+    let denials = [
+        AuthFailed,
+        AuthOldRevision,
+        InvalidAuthToken,
+        NoPasswordUser,
+        PermissionDenied,
+        UserEmpty,
+    ];
     match status.code() {
         Code::Ok => AuditResult::Ok,
+        Code::Unauthenticated => AuditResult::Denied,
         _ if denials.iter().any(|error| status.message().ends_with(text(error.text()))) => {
             AuditResult::Denied
         }

@@ -6,7 +6,7 @@ use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::ids::LeaseId;
 use rusd_obs::audit::{AuditEvent, AuditKey, AuditLog};
 use rusd_pb::rusdpb::stats_request::Section;
-use rusd_pb::rusdpb::{Deletion, SlowRequest, StatsResponse};
+use rusd_pb::rusdpb::{Deletion, ReportResponse, SlowRequest, StatsResponse};
 use rusd_state::lease::LeaseReader;
 use rusd_stats::{CallRecorder, Client, Deletions, InlineKey, LeaseHolders, LeaseState, Recent};
 use std::sync::Arc;
@@ -119,6 +119,16 @@ impl Activity {
         rows: impl Fn(Section) -> usize,
         leases: Option<&LeaseReader>,
     ) -> StatsResponse {
+        self.extended_report(rows, 0, leases).stats.unwrap_or_default()
+    }
+
+    /// [`Activity::report`], and up to `client_prefixes` rows by client and prefix.
+    pub(crate) fn extended_report(
+        &self,
+        rows: impl Fn(Section) -> usize,
+        client_prefixes: usize,
+        leases: Option<&LeaseReader>,
+    ) -> ReportResponse {
         let uptime_micros = self.uptime(SystemClock.now());
         let tables = self.calls.snapshot(uptime_micros);
         let mut report = StatsResponse {
@@ -132,6 +142,8 @@ impl Activity {
             slow_threshold_micros: self.config.slow_threshold.as_micros() as u64,
             ..tables.summary()
         };
+        let client_prefixes = tables.client_prefixes(client_prefixes);
+        let client_prefixes_evicted = tables.client_prefixes_evicted();
         drop(tables);
         report.deletions = self.deletions.lock().newest(rows(Section::Deletions));
         {
@@ -148,6 +160,11 @@ impl Activity {
             report.lease_holders = holders.report(rows(Section::Leases), state_of);
             report.lease_count = leases.list().len() as u64;
         }
-        report
+        ReportResponse {
+            stats: Some(report),
+            health: None,
+            client_prefixes,
+            client_prefixes_evicted,
+        }
     }
 }

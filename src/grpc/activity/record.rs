@@ -1,6 +1,6 @@
 //! The record of one call: its client, keys, bytes and phases.
 
-use super::audit_rules::AuditClass;
+use super::audit_rules::{AuditClass, result_of_status};
 use super::member::{Activity, unix_micros};
 use super::write_plan::{WriteOutcome, WritePlan, audit_key, txn_keys};
 use parking_lot::Mutex;
@@ -194,6 +194,12 @@ impl CallRecord {
             ..CallCounts::default()
         };
         self.record(state.client.clone(), Some(key), false, counts, now);
+        drop(state);
+        self.audit_watcher(key, range_end, denial);
+    }
+
+    /// Writes the line of a new watcher, or of one that has lost its permission.
+    pub(crate) fn audit_watcher(&self, key: &[u8], range_end: &[u8], denial: Option<Error>) {
         if let Some(log) = self.activity.audit_log()
             && (denial.is_some() || log.includes_reads())
         {
@@ -203,7 +209,18 @@ impl CallRecord {
                 error: denial.map_or("", |error| error.text()),
                 ..AuditEvent::default()
             };
-            self.audit(log, &state.client, event);
+            self.audit(log, &self.client(), event);
+        }
+    }
+
+    /// Writes the line of a denied step at once, for a call that may still end without an error.
+    pub(crate) fn step_failed(&self, status: &Status) {
+        if let Some(log) = self.activity.audit_log()
+            && result_of_status(status) == AuditResult::Denied
+        {
+            let mut state = self.state.lock();
+            self.audit_end(log, &state, status);
+            state.audit.has_logged_denial = true;
         }
     }
 
@@ -261,7 +278,7 @@ impl CallRecord {
             self.audit_end(log, &state, &status);
         }
         // An observer should not find itself at the top of the tables.
-        if self.method.name == "Stats" && code == Code::Ok {
+        if matches!(self.method.name, "Stats" | "Report") && code == Code::Ok {
             return;
         }
         let now = SystemClock.now();
@@ -327,12 +344,12 @@ impl CallRecord {
     fn audit_end(&self, log: &AuditLog, state: &CallState, status: &Status) {
         let audit = &state.audit;
         let class = audit.class.unwrap_or_else(|| AuditClass::of(self.method));
-        let result = class.result(status);
+        let result = class.result(self.method, status);
         let is_wanted = match class {
             _ if result == AuditResult::Denied => !audit.has_logged_denial,
             AuditClass::Write => !audit.has_proposed,
             AuditClass::Admin => true,
-            AuditClass::Read => log.includes_reads(),
+            AuditClass::Read => log.includes_reads() && !audit.has_logged_denial,
             AuditClass::Routine => false,
         };
         if is_wanted {

@@ -24,9 +24,8 @@ const REPAIR_WAIT_MAX: Duration = Duration::from_secs(7);
 /// an error after which clients retry reads.
 pub(super) fn kind_of(method: &Method) -> CallKind {
     match (method.service, method.name) {
-        ("etcdserverpb.Maintenance", "Status") | ("rusdpb.Stats" | "grpc.health.v1.Health", _) => {
-            CallKind::Diagnostic
-        }
+        ("etcdserverpb.Maintenance", "Status")
+        | ("rusdpb.Stats" | "rusdpb.Monitor" | "grpc.health.v1.Health", _) => CallKind::Diagnostic,
         ("etcdserverpb.Maintenance", "Snapshot") => CallKind::Snapshot,
         ("etcdserverpb.KV", "Range" | "RangeStream")
         | ("etcdserverpb.Cluster", "MemberList")

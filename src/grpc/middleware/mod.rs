@@ -173,7 +173,7 @@ fn served_by_learner(method: &Method) -> bool {
         (method.service, method.name),
         ("etcdserverpb.Maintenance", "Status" | "Snapshot")
             | ("etcdserverpb.KV", "Range")
-            | ("rusdpb.Stats", _)
+            | ("rusdpb.Stats" | "rusdpb.Monitor", _)
     )
 }
 

@@ -62,6 +62,8 @@ where
 /// The error as it comes out of etcd's client inside the process: the texts are those of the
 /// services, but the errors are no gRPC statuses any more.
 fn through_client(status: Status) -> Status {
+    // As in etcd, Observe hides its errors from the client. The audit log needs a denial.
+    current_call::record(|record| record.step_failed(&status));
     match status.code() {
         Code::Cancelled | Code::DeadlineExceeded | Code::Unknown | Code::Internal => status,
         _ => Status::unknown(status.message()),

@@ -12,6 +12,7 @@ pub mod maintenance;
 pub mod stats;
 pub mod watch;
 
+use super::activity::CallRecord;
 use super::context::{GrpcContext, GrpcOptions, Reads};
 use super::middleware::{self, bodies::ResponseBody};
 use super::streaming::large_response;
@@ -20,15 +21,19 @@ use crate::actors::handle::NodeHandle;
 use bytes::Bytes;
 use futures_util::Stream;
 use hyper::body::Incoming;
+use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_cluster::lifecycle::Lifecycle;
 use rusd_obs::metrics::metrics;
 use rusd_pb::etcdserverpb::{
     auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer,
     lease_server::LeaseServer, maintenance_server::MaintenanceServer, watch_server::WatchServer,
 };
+use rusd_pb::methods::{self, Lookup};
+use rusd_pb::rusdpb::monitor_server::MonitorServer;
 use rusd_pb::{health::health_server::HealthServer, rusdpb::stats_server::StatsServer};
 use rusd_pb::{v3electionpb::election_server::ElectionServer, v3lockpb::lock_server::LockServer};
 use rusd_state::apply::Reply;
+use rusd_transport::app::PeerInfo;
 use std::pin::Pin;
 use std::sync::Arc;
 use tonic::codec::CompressionEncoding;
@@ -57,6 +62,7 @@ struct Servers {
     election: ElectionServer<election::Service>,
     health: HealthServer<health::Service>,
     stats: StatsServer<stats::Service>,
+    monitor: MonitorServer<stats::Service>,
 }
 
 impl Services {
@@ -84,6 +90,7 @@ impl Services {
             election: serve!(ElectionServer, election::Service),
             health: serve!(HealthServer, health::Service),
             stats: serve!(StatsServer, stats::Service::new),
+            monitor: serve!(MonitorServer, stats::Service::new),
             context,
         }))
     }
@@ -94,6 +101,15 @@ impl Services {
 
     pub fn is_auth_enabled(&self) -> bool {
         self.0.context.enabled_auth().is_some()
+    }
+
+    /// Records a call to the gRPC `path` that was denied before it reached [`Services::call`].
+    pub(crate) fn record_denial(&self, path: &str, peer: Option<&PeerInfo>, reason: &str) {
+        if let Lookup::Found(method) = methods::find(path) {
+            let activity = self.0.context.options.activity.clone();
+            let record = CallRecord::new(activity, method, peer, SystemClock.now());
+            record.end(Code::Unauthenticated, || Status::unauthenticated(reason));
+        }
     }
 
     pub async fn call<B>(&self, request: http::Request<B>) -> http::Response<ResponseBody>
@@ -113,6 +129,7 @@ impl Services {
                 "v3electionpb.Election" => servers.election.clone().call(request),
                 "grpc.health.v1.Health" => servers.health.clone().call(request),
                 "rusdpb.Stats" => servers.stats.clone().call(request),
+                "rusdpb.Monitor" => servers.monitor.clone().call(request),
                 other => return status::unknown_service(other).into_http(),
             };
             let Ok(response) = response.await;

@@ -312,7 +312,12 @@ impl ServerWatchStream {
             let state = auth.view.state();
             let owner = watcher.owner.as_ref();
             let caller = owner.map(|name| Caller { name, revision: state.revision() });
-            match watcher.permit(&state, &caller.unwrap_or_default()) {
+            let result = watcher.permit(&state, &caller.unwrap_or_default());
+            if let Err(error) = result {
+                let (key, range_end) = watcher.keys.split_at(watcher.key_bytes as usize);
+                current_call::record(|record| record.audit_watcher(key, range_end, Some(error)));
+            }
+            match result {
                 Ok(()) => {}
                 Err(_) if predates_auth => needs_login = true,
                 Err(error) => denied.push((id, status::watch_denial(error))),

@@ -1,10 +1,12 @@
 //! The audit log: its lines, its rotation, and outputs that block or fail.
 
 use super::auth::{QUICK, enable, log_in, with_token};
-use super::daemon::{Member, cluster, leader, members, single_with, start};
+use super::command::rusd;
+use super::daemon::{Member, cluster, free_port, leader, members, single_with, start};
 use super::stats::{http, watch_requests};
 use rpc::request_op::Request as Op;
 use rusd::pb::etcdserverpb as rpc;
+use rusd::pb::v3electionpb::LeaderRequest;
 use rusd::pb::v3lockpb::{LockRequest, UnlockRequest};
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader};
@@ -36,6 +38,12 @@ impl AuditFile {
 
     fn text(&self) -> String {
         std::fs::read_to_string(self.path()).unwrap()
+    }
+
+    fn denied_methods(&self) -> String {
+        let lines = self.lines();
+        let denied = lines.iter().filter(|line| line["result"] == "denied");
+        Vec::from_iter(denied.filter_map(|line| line["method"].as_str())).join(" ")
     }
 
     /// The lines without their time and address, which must be there.
@@ -163,6 +171,64 @@ async fn audit_log_has_denied_and_administrative_calls_without_secrets() {
     for secret in ["'s password", "$2", "a guess", "classified", "forged", &token] {
         assert!(!file.text().contains(secret), "{secret}");
     }
+}
+
+#[tokio::test]
+async fn audit_log_has_denied_streams_and_logins_without_a_password() {
+    let file = AuditFile::new();
+    let mut member = file.member(QUICK, "").await;
+    let options = Some(rusd::pb::authpb::UserAddOptions { no_password: true });
+    let add = rpc::AuthUserAddRequest { name: "cert".into(), options, ..Default::default() };
+    member.auth().user_add(add).await.unwrap();
+    enable(&member).await;
+    log_in(&member, "cert").await.unwrap_err();
+    let (root, user) =
+        (log_in(&member, "root").await.unwrap(), log_in(&member, "u").await.unwrap());
+
+    // As in etcd, this stream ends without an error.
+    let observe = with_token(&user, LeaderRequest { name: "z".into() });
+    let mut leaders = member.election().observe(observe).await.unwrap().into_inner();
+    assert_eq!(leaders.message().await.unwrap(), None);
+    let watch = member.watch().watch(with_token(&user, watch_requests("a", ""))).await;
+    let mut watch = watch.unwrap().into_inner();
+    assert!(!watch.message().await.unwrap().unwrap().canceled);
+    let delete = rpc::AuthRoleDeleteRequest { role: "r".into() };
+    member.auth().role_delete(with_token(&root, delete)).await.unwrap();
+    assert!(watch.message().await.unwrap().unwrap().canceled);
+    for path in ["kv/range", "lease/keepalive", "maintenance/snapshot", "election/observe"] {
+        http(member.client_port, &format!("POST /v3/{path}"), r#"{"key":"eg=="}"#).await;
+    }
+    member.stop().await;
+    assert_eq!(
+        file.denied_methods(),
+        "Authenticate Observe Watch Range LeaseKeepAlive Snapshot Observe"
+    );
+}
+
+#[tokio::test]
+async fn audit_log_has_calls_denied_for_their_certificate() {
+    let (file, port) = (AuditFile::new(), free_port());
+    let path = |name: &str| file.0.path().join(name).display().to_string();
+    let (cert, key, url) = (path("crt"), path("key"), format!("https://127.0.0.1:{port}"));
+    // Its common name is no user's.
+    let pair = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    std::fs::write(&cert, pair.cert.pem()).unwrap();
+    std::fs::write(&key, pair.signing_key.serialize_pem()).unwrap();
+    let tls = ["--cert-file", &cert, "--key-file", &key, "--trusted-ca-file", &cert];
+    let flags = [&file.flag(), "--client-cert-auth"];
+    let mut member = members(1, &[QUICK, &tls, &flags].concat()).remove(0);
+    member.more("--listen-client-urls", &format!("{url},http://127.0.0.1:{}", member.client_port));
+    member.more("--advertise-client-urls", &url);
+    member.run("").await;
+    enable(&member).await;
+
+    let tls = ["--cacert", &cert, "--cert", &cert, "--key", &key];
+    let put = ["--noproxy", "*", "-d", "{}", &format!("{url}/v3/kv/put")];
+    let response = std::process::Command::new("curl").args(tls).args(put).output().unwrap();
+    assert!(response.stdout.starts_with(b"CommonName"), "{response:?}");
+    rusd([&["du", "--endpoints", &url][..], &tls].concat(), &[]).expect(1, "not found");
+    member.stop().await;
+    assert_eq!(file.denied_methods(), "Put Snapshot");
 }
 
 #[tokio::test]

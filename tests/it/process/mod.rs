@@ -3,6 +3,7 @@
 mod admission;
 mod answers;
 mod audit;
+mod audit_command;
 mod auth;
 mod auto_defrag;
 mod behind;
@@ -54,6 +55,7 @@ mod snapshot;
 mod stats;
 mod system_integration;
 mod tcpproxy;
+mod top;
 mod traces;
 mod txn_precheck;
 mod watch;

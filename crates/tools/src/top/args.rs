@@ -1,7 +1,9 @@
 //! The options of `rusd top`.
 
+use super::query::{DrillDown, TableQuery};
 use super::rates::SortKey;
 use super::views::View;
+use crate::display::{printable, unescape};
 use crate::etcdctl_flags;
 use crate::pflag::Stop;
 use argh::FromArgs;
@@ -31,6 +33,18 @@ struct TopArgs {
     /// created
     #[argh(option, from_str_fn(sort_key), default = "SortKey::Time")]
     sort: SortKey,
+    /// show counts since each member's start instead of rates
+    #[argh(switch)]
+    totals: bool,
+    /// show only rows with a key or name that contains this
+    #[argh(option, default = "String::new()")]
+    filter: String,
+    /// show the clients of this row of the prefixes view
+    #[argh(option)]
+    prefix: Option<String>,
+    /// show the prefixes of this row of the clients view
+    #[argh(option)]
+    client: Option<String>,
     /// time over which rates are measured (default 1s)
     #[argh(option, from_str_fn(interval), default = "Duration::from_secs(1)")]
     interval: Duration,
@@ -49,7 +63,7 @@ pub struct TopOptions {
     pub(super) is_once: bool,
     pub(super) is_json: bool,
     pub(super) view: Option<View>,
-    pub(super) sort: SortKey,
+    pub(super) query: TableQuery,
     pub(super) interval: Duration,
     /// Rows of each printed table.
     pub(super) limit: usize,
@@ -57,8 +71,23 @@ pub struct TopOptions {
 
 /// Parses the arguments after `top`.
 pub(crate) fn parse(words: &[String], env: &[(String, String)]) -> Result<TopOptions, Stop> {
-    let (TopArgs { once, view, sort, interval, limit, write_out }, connection) =
-        etcdctl_flags::parse_with("top", words, env)?;
+    let (args, connection) = etcdctl_flags::parse_with("top", words, env)?;
+    let TopArgs { once, view, sort, totals, filter, prefix, client, interval, limit, write_out } =
+        args;
+    let shown = |name: String| printable(&unescape(&name));
+    let (view, drill_down) = match (view, prefix.map(shown), client.map(shown)) {
+        (view, None, None) => (view, None),
+        (None | Some(View::Clients), Some(prefix), None) => {
+            (Some(View::Clients), Some(DrillDown::Prefix(prefix)))
+        }
+        (None | Some(View::Prefixes), None, Some(client)) => {
+            (Some(View::Prefixes), Some(DrillDown::Client(client)))
+        }
+        _ => {
+            let error = "Error: --prefix and --client each choose a view; try --filter\n";
+            return Err(Stop::Refused(error.to_owned()));
+        }
+    };
     if !["simple", "json"].contains(&write_out.as_str()) {
         let error = format!("Error: --write-out is simple or json, not {write_out:?}\n");
         return Err(Stop::Refused(error));
@@ -69,7 +98,7 @@ pub(crate) fn parse(words: &[String], env: &[(String, String)]) -> Result<TopOpt
         is_once: once || is_json,
         is_json,
         view,
-        sort,
+        query: TableQuery { sort, shows_totals: totals, filter, drill_down },
         interval,
         limit: if limit == 0 { usize::MAX } else { limit },
     })

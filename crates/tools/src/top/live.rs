@@ -22,7 +22,7 @@ const EXIT_SIGNALS: [SignalKind; 4] =
 
 /// Shows the view until the user quits. Fails if no member has ever reported.
 pub async fn run(options: &TopOptions) -> Result<(), String> {
-    let state = ScreenState::new(options.view.unwrap_or(View::Prefixes), options.sort);
+    let state = ScreenState::new(options.view.unwrap_or(View::Prefixes), options.query.clone());
     let monitor =
         ClusterMonitor::start(&options.connection, options.interval, sections(state.view)).await?;
     let failed = |error: io::Error| format!("the terminal failed: {error}");
@@ -63,18 +63,19 @@ async fn show(
         }
         terminal.draw(|frame| state.draw(frame, &members)).map_err(|error| error.to_string())?;
         tokio::select! {
-            () = monitor.changed() => {}
-            event = events.recv() => match event {
-                None => return Err("cannot read from the terminal".to_owned()),
-                Some(Event::Key(key)) if is_quit(&key) => return Ok(()),
-                Some(Event::Key(key)) => {
-                    state.press(key.code);
-                    monitor.request(sections(state.view));
+                    () = monitor.changed() => {}
+                    event = events.recv() => match event {
+                        None => return Err("cannot read from the terminal".to_owned()),
+                        Some(Event::Key(key)) if is_interrupt(&key) => return Ok(()),
+                        Some(Event::Key(key)) => {
+                            state.press(key.code);
+        if state.has_quit { return Ok(()); }
+                            monitor.request(sections(state.view));
+                        }
+                        // A resize needs only the next draw.
+                        Some(_) => {}
+                    },
                 }
-                // A resize needs only the next draw.
-                Some(_) => {}
-            },
-        }
     }
 }
 
@@ -83,9 +84,8 @@ fn sections(view: View) -> Vec<Section> {
     RATE_SECTIONS.into_iter().chain(own).collect()
 }
 
-fn is_quit(key: &KeyEvent) -> bool {
-    let is_interrupt = key.code == KeyCode::Char('c') && key.modifiers == KeyModifiers::CONTROL;
-    is_interrupt || matches!(key.code, KeyCode::Char('q') | KeyCode::Esc)
+fn is_interrupt(key: &KeyEvent) -> bool {
+    key.code == KeyCode::Char('c') && key.modifiers == KeyModifiers::CONTROL
 }
 
 /// Reads the terminal on a thread that ends with the process. Crossterm's read blocks, and does

@@ -1,15 +1,17 @@
 //! Finds the members of a cluster and polls each in a task of its own, so that one that hangs
 //! delays no other.
 
-use super::member::{MemberStatus, PollError};
+use super::member::{MemberReport, MemberStatus, PollError};
 use crate::display::printable;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use rusd_base::error::Error;
 use rusd_client::{Client, ConnectOptions};
 use rusd_pb::etcdserverpb::Member;
+use rusd_pb::rusdpb::monitor_client::MonitorClient;
 use rusd_pb::rusdpb::stats_client::StatsClient;
 use rusd_pb::rusdpb::stats_request::Section;
-use rusd_pb::rusdpb::{StatsRequest, StatsResponse};
+use rusd_pb::rusdpb::{ReportRequest, StatsRequest};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -25,6 +27,7 @@ const MEMBER_LIST_INTERVAL: Duration = Duration::from_secs(5);
 const OVERDUE_AFTER: Duration = Duration::from_secs(2);
 /// Largest response. A member's full tables exceed gRPC's default of 4 MiB.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
+const LOGIN_ADVICE: &str = "the login of --user needs a leader, and the member may have none";
 const GRPC_UNIMPLEMENTED: i32 = 12;
 
 /// The polling of all members of one cluster. Its tasks need a `LocalSet`, and end with it.
@@ -118,7 +121,13 @@ impl ClusterMonitor {
         let mut calls = FuturesUnordered::from_iter(self.endpoints.iter().map(async |client| {
             let url = client.members().urls().concat();
             match client.member_list().await {
-                Ok(list) => Ok((list.header.unwrap_or_default().cluster_id, list.members)),
+                // A proxy lists itself, without a header.
+                Ok(list) => list.header.map(|it| (it.cluster_id, list.members)).ok_or_else(|| {
+                    format!("{url} is a gRPC proxy; top needs the address of a member")
+                }),
+                Err(error) if self.connection.login.is_some() && is_timeout(&error) => {
+                    Err(format!("{url}: {error}; {LOGIN_ADVICE}"))
+                }
                 Err(error) => {
                     Err(format!("{url}: {}", self.connection.explain(&url, &error).await))
                 }
@@ -217,21 +226,30 @@ impl ClusterMonitor {
     /// a member advertises are often not reachable from where its operator is.
     async fn find(&self, id: u64, advertised: &[Rc<Client>]) -> Result<Rc<Client>, PollError> {
         let clients = advertised.iter().chain(&self.endpoints);
-        let mut calls =
-            FuturesUnordered::from_iter(clients.map(async |it| (it, it.status().await)));
-        let mut error = PollError::Unreachable("it has never started".to_owned());
-        while let Some((client, result)) = calls.next().await {
+        let mut calls = FuturesUnordered::from_iter(clients.map(async |client| {
+            let identity = match client.status().await {
+                Ok(status) if status.header.is_some_and(|it| it.member_id == id) => Ok(()),
+                Ok(_) => Err(another_member(client)),
+                Err(message) => Err(call_error(client, &message)),
+            };
+            (client, identity)
+        }));
+        let (mut error, mut lacks_service) =
+            (PollError::Unreachable("it has never started".to_owned()), false);
+        while let Some((client, identity)) = calls.next().await {
             let is_advertised = advertised.iter().any(|it| Rc::ptr_eq(it, client));
-            match result {
-                Ok(status) if status.header.is_some_and(|header| header.member_id == id) => {
-                    return Ok(client.clone());
-                }
-                Ok(_) if is_advertised => error = another_member(client),
-                Err(message) if is_advertised => error = call_error(client, &message),
-                _ => {}
+            match identity {
+                Ok(()) if is_advertised => return Ok(client.clone()),
+                // A gRPC proxy passes on the member's status, but not its statistics.
+                Ok(()) => match self.stats(client, id, &[]).await {
+                    Err(PollError::NotRusd) => lacks_service = true,
+                    _ => return Ok(client.clone()),
+                },
+                Err(cause) if is_advertised => error = cause,
+                Err(_) => {}
             }
         }
-        Err(error)
+        Err(if lacks_service { PollError::NotRusd } else { error })
     }
 
     async fn stats(
@@ -239,20 +257,33 @@ impl ClusterMonitor {
         client: &Client,
         id: u64,
         sections: &[Section],
-    ) -> Result<StatsResponse, PollError> {
+    ) -> Result<MemberReport, PollError> {
         // No sections would mean all. Rates need every row, which a limit of 0 requests.
         let (sections, limit) = match sections {
             [] => (vec![Section::Clients.into()], 1),
             sections => (sections.iter().map(|section| i32::from(*section)).collect(), 0),
         };
         let request = StatsRequest { sections, limit };
-        let rpc = async |members, request| {
-            let service = StatsClient::new(members);
-            service.max_decoding_message_size(RESPONSE_BYTES_MAX).stats(request).await
+        let timeout = self.connection.command_timeout;
+        let report = async |members, request| {
+            let mut service =
+                MonitorClient::new(members).max_decoding_message_size(RESPONSE_BYTES_MAX);
+            Ok(MemberReport::from(service.report(request).await?.into_inner()))
         };
-        match client.call(self.connection.command_timeout, || request.clone(), rpc).await {
-            Ok(response) => Some(response.into_inner())
-                .filter(|response| response.header.is_some_and(|header| header.member_id == id))
+        let stats = async |members, request| {
+            let mut service =
+                StatsClient::new(members).max_decoding_message_size(RESPONSE_BYTES_MAX);
+            Ok(MemberReport::from(service.stats(request).await?.into_inner()))
+        };
+        let mut result =
+            client.call(timeout, || ReportRequest { stats: Some(request.clone()) }, report).await;
+        // During an upgrade, some members may have only the older service.
+        if result.as_ref().is_err_and(|status| i32::from(status.code()) == GRPC_UNIMPLEMENTED) {
+            result = client.call(timeout, || request.clone(), stats).await;
+        }
+        match result {
+            Ok(report) => Some(report)
+                .filter(|report| report.stats.header.is_some_and(|header| header.member_id == id))
                 .ok_or_else(|| another_member(client)),
             Err(status) if i32::from(status.code()) == GRPC_UNIMPLEMENTED => {
                 Err(PollError::NotRusd)
@@ -260,6 +291,10 @@ impl ClusterMonitor {
             Err(status) => Err(call_error(client, status.message())),
         }
     }
+}
+
+fn is_timeout(error: &str) -> bool {
+    [Error::DeadlineExceeded, Error::Timeout].iter().any(|timeout| error == timeout.text())
 }
 
 fn another_member(client: &Client) -> PollError {

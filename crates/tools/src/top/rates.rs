@@ -1,6 +1,7 @@
 //! Turns a member's cumulative counters into rates per second.
 
-use rusd_pb::rusdpb::{ClientRow, KeyRow, PrefixRow, StatsResponse, Usage};
+use super::member::MemberReport;
+use rusd_pb::rusdpb::{ClientPrefixRow, ClientRow, KeyRow, PrefixRow, Usage};
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
 
@@ -145,7 +146,7 @@ pub trait CounterRow: Sized {
     /// The row's name, and the member's uptime when it was created. A row that was evicted and
     /// came back counts from zero again, so it is another row.
     fn identity(&self) -> (impl Hash + Eq, u64);
-    fn table(response: &StatsResponse) -> &[Self];
+    fn table(response: &MemberReport) -> &[Self];
 }
 
 impl CounterRow for ClientRow {
@@ -153,8 +154,8 @@ impl CounterRow for ClientRow {
         (&self.client, self.since_micros)
     }
 
-    fn table(response: &StatsResponse) -> &[Self] {
-        &response.clients
+    fn table(response: &MemberReport) -> &[Self] {
+        &response.stats.clients
     }
 }
 
@@ -163,8 +164,18 @@ impl CounterRow for PrefixRow {
         (&self.prefix, self.since_micros)
     }
 
-    fn table(response: &StatsResponse) -> &[Self] {
-        &response.prefixes
+    fn table(response: &MemberReport) -> &[Self] {
+        &response.stats.prefixes
+    }
+}
+
+impl CounterRow for ClientPrefixRow {
+    fn identity(&self) -> (impl Hash + Eq, u64) {
+        ((&self.client, &self.prefix), self.since_micros)
+    }
+
+    fn table(response: &MemberReport) -> &[Self] {
+        &response.client_prefixes
     }
 }
 
@@ -173,32 +184,32 @@ impl CounterRow for KeyRow {
         (&self.key, self.since_micros)
     }
 
-    fn table(response: &StatsResponse) -> &[Self] {
-        &response.hot_keys
+    fn table(response: &MemberReport) -> &[Self] {
+        &response.stats.hot_keys
     }
 }
 
 /// The seconds between two responses of one member. Never zero.
-pub fn seconds_between(before: &StatsResponse, after: &StatsResponse) -> f64 {
-    after.uptime_micros.saturating_sub(before.uptime_micros).max(1) as f64 / 1e6
+pub fn seconds_between(before: &MemberReport, after: &MemberReport) -> f64 {
+    after.stats.uptime_micros.saturating_sub(before.stats.uptime_micros).max(1) as f64 / 1e6
 }
 
 /// Each row of `after` with its state in `before`, which is `None` if it is new. An old row that
 /// `before` lacks is left out, since its growth is unknown.
 pub fn row_pairs<'a, R: CounterRow>(
-    before: &'a StatsResponse,
-    after: &'a StatsResponse,
+    before: &'a MemberReport,
+    after: &'a MemberReport,
 ) -> Vec<(Option<&'a R>, &'a R)> {
     let earlier: HashMap<_, _> = R::table(before).iter().map(|row| (row.identity(), row)).collect();
     let pairs = R::table(after).iter().map(|row| (earlier.get(&row.identity()).copied(), row));
-    let is_new = |row: &R| row.identity().1 >= before.uptime_micros;
+    let is_new = |row: &R| row.identity().1 >= before.stats.uptime_micros;
     pairs.filter(|(earlier, row)| earlier.is_some() || is_new(row)).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rusd_pb::rusdpb::Histogram;
+    use rusd_pb::rusdpb::{Histogram, StatsResponse};
 
     #[test]
     fn p99_counts_only_the_calls_of_the_interval() {
@@ -230,6 +241,7 @@ mod tests {
         };
         let before = response(100, &[("kept", 1), ("evicted", 2)]);
         let after = response(200, &[("kept", 1), ("evicted", 150), ("unlisted", 3), ("new", 100)]);
+        let (before, after) = (before.into(), after.into());
         let pairs = row_pairs::<KeyRow>(&before, &after);
         let pairs = Vec::from_iter(pairs.iter().map(|(old, row)| (&row.key[..], old.is_some())));
         assert_eq!(pairs, [(&b"kept"[..], true), (b"evicted", false), (b"new", false)]);

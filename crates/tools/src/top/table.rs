@@ -1,8 +1,7 @@
 //! Rows of typed cells, which become text or JSON. Keys and names are untrusted: a cell holds them
 //! only as printable ASCII, so a cell's length is also its width.
 
-use crate::display::printable;
-use rusd_client::prefix_end;
+use crate::display::{client_name, key_range, printable, unescape};
 use rusd_pb::rusdpb::Client;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -30,34 +29,15 @@ impl Cell {
         Cell { text: text.to_owned(), json, is_number: false }
     }
 
-    /// A key, `prefix*`, or `start..end`.
     pub fn range(key: &[u8], end: &[u8]) -> Cell {
-        let (first, last) = (printable(key), printable(end));
-        let text = match end {
-            [] if key.is_empty() => "-".to_owned(),
-            [] => first.clone(),
-            [0] if key.is_empty() || key == [0] => "*".to_owned(),
-            [0] => format!("{first}.."),
-            end if end == prefix_end(key) => format!("{first}*"),
-            _ => format!("{first}..{last}"),
-        };
-        Cell::escaped(&text, json!({ "key": first, "range_end": last }))
+        let json = json!({ "key": printable(key), "range_end": printable(end) });
+        Cell::escaped(&key_range(key, end), json)
     }
 
-    /// `user@address`, with the certificate's name if it differs from the user's.
     pub fn client(client: Option<&Client>) -> Cell {
-        let field = |field: fn(&Client) -> &String| {
-            client.map(|client| printable(field(client).as_bytes())).unwrap_or_default()
-        };
-        let (user, name) = (field(|client| &client.user), field(|client| &client.common_name));
-        let address = field(|client| &client.address);
-        let text = match (user.as_str(), name.as_str()) {
-            ("", "") if address.is_empty() => "-".to_owned(),
-            ("", "") => address.clone(),
-            ("", only) | (only, "") => format!("{only}@{address}"),
-            _ if user == name => format!("{user}@{address}"),
-            _ => format!("{user}({name})@{address}"),
-        };
+        let names = client.map_or([""; 3], |it| [&it.user, &it.common_name, &it.address]);
+        let text = client_name(names[0], names[1], names[2]);
+        let [user, name, address] = names.map(|name| printable(name.as_bytes()));
         Cell::escaped(&text, json!({ "user": user, "common_name": name, "address": address }))
     }
 
@@ -135,6 +115,23 @@ impl Table {
             rows: rows.iter().map(|row| columns.iter().map(|it| it.2(row)).collect()).collect(),
             note,
         }
+    }
+
+    /// Renames the columns of rates, for cells that hold totals.
+    pub fn label_as_totals(&mut self) {
+        self.titles.iter_mut().for_each(|title| *title = title.trim_end_matches("/S"));
+        self.fields.iter_mut().for_each(|field| *field = field.trim_end_matches("_per_second"));
+        self.note = format!("Totals since each member's start: {}", self.note);
+    }
+
+    /// Keeps the rows with a key or name that contains `text`, whatever the case of its letters.
+    pub fn filter(&mut self, text: &str) {
+        let text = printable(&unescape(text));
+        let lower = text.to_ascii_lowercase();
+        let matches =
+            |cell: &Cell| !cell.is_number && cell.text.to_ascii_lowercase().contains(&lower);
+        self.rows.retain(|row| row.iter().any(matches));
+        self.note = format!("[filter: {text}] {}", self.note);
     }
 
     pub fn truncate(&mut self, rows: usize) {

@@ -1,6 +1,8 @@
 //! The views: each adds up one section of all members' responses into a table.
 
-use super::member::MemberStatus;
+use super::member::{MemberReport, MemberStatus};
+use super::members_view;
+use super::query::{DrillDown, TableQuery};
 use super::rates::{CounterRow, SortKey, UsageRates, row_pairs, seconds_between};
 use super::table::{Cell, ColumnSpec, Table};
 use rusd_pb::rusdpb::stats_request::Section;
@@ -55,41 +57,65 @@ impl View {
         })
     }
 
-    pub fn table(self, members: &[MemberStatus], sort: SortKey) -> Table {
-        match self {
-            View::Prefixes => prefixes(members, sort),
-            View::Clients => clients(members, sort),
-            View::Keys => hot_keys(members),
+    /// Whether its rows are counters with unique names, which have both rates and totals.
+    pub fn has_counters(self) -> bool {
+        matches!(self, View::Prefixes | View::Clients | View::Keys)
+    }
+
+    pub fn table(self, members: &[MemberStatus], query: &TableQuery) -> Table {
+        let mut table = match self {
+            View::Prefixes | View::Clients => match &query.drill_down {
+                Some(drill_down) => client_prefixes(members, query, drill_down),
+                None if self == View::Prefixes => prefixes(members, query),
+                None => clients(members, query),
+            },
+            View::Keys => hot_keys(members, query),
             View::Watchers => watchers(members),
             View::Leases => lease_holders(members),
             View::Slow => slow_requests(members),
             View::Deletions => deletions(members),
-            View::Members => member_totals(members),
+            View::Members => members_view::table(members),
+        };
+        if query.shows_totals && self.has_counters() {
+            table.label_as_totals();
         }
+        if !query.filter.is_empty() {
+            table.filter(&query.filter);
+        }
+        table
     }
 }
 
 /// Adds up the rows of all members that have the same `name`, in no order. `add` gets a row's
-/// state before and after an interval, and the interval's seconds.
+/// state before and after an interval, and the seconds by which to divide its growth.
 fn merge<'a, R: CounterRow + 'a, Name: Hash + Eq, Sum: Default>(
     members: &'a [MemberStatus],
+    query: &TableQuery,
     name: fn(&'a R) -> Name,
     add: impl Fn(&mut Sum, Option<&'a R>, &'a R, f64),
 ) -> Vec<(Name, Sum)> {
     let mut sums = HashMap::new();
     for (before, after) in members.iter().filter_map(MemberStatus::interval) {
-        let seconds = seconds_between(before, after);
-        for (earlier, row) in row_pairs(before, after) {
+        let (rows, seconds) = match query.shows_totals {
+            true => (R::table(after).iter().map(|row| (None, row)).collect(), 1.0),
+            false => (row_pairs(before, after), seconds_between(before, after)),
+        };
+        for (earlier, row) in rows {
             add(sums.entry(name(row)).or_default(), earlier, row, seconds);
         }
     }
     sums.into_iter().collect()
 }
 
-/// A note on the rows that the members' full tables dropped during the interval.
-fn evictions(members: &[MemberStatus], counter: fn(&StatsResponse) -> u64) -> String {
+/// A note on the rows that the members' full tables dropped in the time that is shown.
+fn evictions(
+    members: &[MemberStatus],
+    query: &TableQuery,
+    counter: fn(&MemberReport) -> u64,
+) -> String {
     let intervals = members.iter().filter_map(MemberStatus::interval);
-    let counts = intervals.map(|(before, after)| counter(after).saturating_sub(counter(before)));
+    let base = |before| if query.shows_totals { 0 } else { counter(before) };
+    let counts = intervals.map(|(before, after)| counter(after).saturating_sub(base(before)));
     match counts.fold(0, u64::saturating_add) {
         0 => String::new(),
         count => format!("; {count} light rows were evicted"),
@@ -149,35 +175,66 @@ fn busiest_first<'a>(rows: impl Iterator<Item = UsageRow<'a>>, sort: SortKey) ->
     rows
 }
 
-fn prefixes(members: &[MemberStatus], sort: SortKey) -> Table {
+fn prefixes(members: &[MemberStatus], query: &TableQuery) -> Table {
     let sums = merge(
         members,
+        query,
         |row: &stats::PrefixRow| &row.prefix,
         |sum: &mut UsageSum<'_>, before, row, seconds| {
             let usage = (before.and_then(|before| before.usage.as_ref()), row.usage.as_ref());
             sum.add(usage, row.last_client.as_ref(), seconds);
         },
     );
-    let rows = busiest_first(sums.into_iter().map(|(name, sum)| (Cell::name(name), sum)), sort);
+    let rows =
+        busiest_first(sums.into_iter().map(|(name, sum)| (Cell::name(name), sum)), query.sort);
     let mut columns = usage_columns("PREFIX", "prefix");
     columns.push(("LAST CLIENT", "last_client", |(_, it)| Cell::client(it.last_client)));
-    let evictions = evictions(members, |response| response.prefixes_evicted);
-    Table::new(&rows, &columns, format!("Prefixes by {}{evictions}", sort.description()))
+    let evictions = evictions(members, query, |response| response.stats.prefixes_evicted);
+    Table::new(&rows, &columns, format!("Prefixes by {}{evictions}", query.sort.description()))
 }
 
-fn clients(members: &[MemberStatus], sort: SortKey) -> Table {
+fn clients(members: &[MemberStatus], query: &TableQuery) -> Table {
     let sums = merge(
         members,
+        query,
         |row: &stats::ClientRow| row.client.as_ref(),
         |sum: &mut UsageSum<'_>, before, row, seconds| {
             let usage = (before.and_then(|before| before.usage.as_ref()), row.usage.as_ref());
             sum.add(usage, None, seconds);
         },
     );
-    let rows = busiest_first(sums.into_iter().map(|(name, sum)| (Cell::client(name), sum)), sort);
-    let evictions = evictions(members, |response| response.clients_evicted);
-    let note = format!("Clients by {}{evictions}", sort.description());
+    let rows =
+        busiest_first(sums.into_iter().map(|(name, sum)| (Cell::client(name), sum)), query.sort);
+    let evictions = evictions(members, query, |response| response.stats.clients_evicted);
+    let note = format!("Clients by {}{evictions}", query.sort.description());
     Table::new(&rows, &usage_columns("CLIENT", "client"), note)
+}
+
+/// The clients of one prefix, or the prefixes of one client.
+fn client_prefixes(members: &[MemberStatus], query: &TableQuery, drill_down: &DrillDown) -> Table {
+    let sums = merge(
+        members,
+        query,
+        |row: &stats::ClientPrefixRow| (row.client.as_ref(), &row.prefix),
+        |sum: &mut UsageSum<'_>, before, row, seconds| {
+            let usage = (before.and_then(|before| before.usage.as_ref()), row.usage.as_ref());
+            sum.add(usage, None, seconds);
+        },
+    );
+    let rows = sums.into_iter().filter_map(|((client, prefix), sum)| {
+        let (client, prefix) = (Cell::client(client), Cell::name(prefix));
+        match drill_down {
+            DrillDown::Prefix(name) => (prefix.text() == name).then_some((client, sum)),
+            DrillDown::Client(name) => (client.text() == name).then_some((prefix, sum)),
+        }
+    });
+    let (subject, name, columns) = match drill_down {
+        DrillDown::Prefix(name) => ("Clients", name, usage_columns("CLIENT", "client")),
+        DrillDown::Client(name) => ("Prefixes", name, usage_columns("PREFIX", "prefix")),
+    };
+    let evictions = evictions(members, query, |response| response.client_prefixes_evicted);
+    let note = format!("{subject} of {name} by {}{evictions}", query.sort.description());
+    Table::new(&busiest_first(rows, query.sort), &columns, note)
 }
 
 /// The rates per second of one key.
@@ -189,9 +246,10 @@ struct KeyRates<'a> {
     last_client: Option<&'a stats::Client>,
 }
 
-fn hot_keys(members: &[MemberStatus]) -> Table {
+fn hot_keys(members: &[MemberStatus], query: &TableQuery) -> Table {
     let mut rows = merge(
         members,
+        query,
         |row: &stats::KeyRow| &row.key,
         |sum: &mut KeyRates<'_>, before, row, seconds| {
             let rate = |counter: fn(&stats::KeyRow) -> u64| {
@@ -209,7 +267,7 @@ fn hot_keys(members: &[MemberStatus]) -> Table {
     let calls = |rates: &KeyRates<'_>| rates.reads + rates.writes;
     rows.retain(|(_, rates)| calls(rates) > 0.0);
     rows.sort_by(|a, b| calls(&b.1).total_cmp(&calls(&a.1)).then(a.0.cmp(b.0)));
-    let evictions = evictions(members, |response| response.hot_keys_evicted);
+    let evictions = evictions(members, query, |response| response.stats.hot_keys_evicted);
     Table::new(
         &rows,
         &[
@@ -246,7 +304,8 @@ fn member_rows<R>(
     members: &[MemberStatus],
     section: fn(&StatsResponse) -> &Vec<R>,
 ) -> Vec<MemberRow<'_, R>> {
-    let responses = members.iter().filter_map(|member| Some((&member.name, member.current()?)));
+    let responses =
+        members.iter().filter_map(|member| Some((&member.name, &member.current()?.stats)));
     let rows = responses.flat_map(|(member, response)| {
         section(response).iter().map(|row| MemberRow { member, now: response.time, row })
     });
@@ -254,7 +313,7 @@ fn member_rows<R>(
 }
 
 fn counts(members: &[MemberStatus], count: fn(&StatsResponse) -> u64) -> impl Iterator<Item = u64> {
-    members.iter().filter_map(MemberStatus::current).map(count)
+    members.iter().filter_map(MemberStatus::current).map(move |report| count(&report.stats))
 }
 
 fn watchers(members: &[MemberStatus]) -> Table {
@@ -357,41 +416,6 @@ fn deletions(members: &[MemberStatus]) -> Table {
     )
 }
 
-fn member_totals(members: &[MemberStatus]) -> Table {
-    let rows = Vec::from_iter(members.iter().map(|member| {
-        let rates = member.interval().and_then(|(before, after)| {
-            let mut rates = UsageRates::default();
-            rates.add(before.total.as_ref(), after.total.as_ref()?, seconds_between(before, after));
-            Some(rates)
-        });
-        (member, rates)
-    }));
-    fn known(rates: &Option<UsageRates>, cell: fn(&UsageRates) -> Option<Cell>) -> Cell {
-        rates.as_ref().and_then(cell).unwrap_or(Cell::unknown())
-    }
-    Table::new(
-        &rows,
-        &[
-            ("MEMBER", "member", |(it, _)| Cell::escaped(&it.name, json!(it.name))),
-            ("STATE", "state", |(it, _)| Cell::name(it.state())),
-            ("CALLS/S", "calls_per_second", |it| {
-                known(&it.1, |it| Some(Cell::rate(it.all_calls())))
-            }),
-            ("IN/S", "bytes_in_per_second", |it| known(&it.1, |it| Some(Cell::bytes(it.bytes_in)))),
-            ("OUT/S", "bytes_out_per_second", |it| {
-                known(&it.1, |it| Some(Cell::bytes(it.bytes_out)))
-            }),
-            ("P99", "p99_seconds", |it| known(&it.1, |it| it.p99().map(Cell::seconds))),
-            ("ERR/S", "errors_per_second", |it| known(&it.1, |it| Some(Cell::rate(it.errors)))),
-            ("PROBLEM", "error", |(it, _)| {
-                let detail = it.error.as_ref().map(|error| error.detail());
-                Cell::escaped(detail.as_deref().unwrap_or("-"), json!(detail))
-            }),
-        ],
-        "Members, with the calls that each serves".to_owned(),
-    )
-}
-
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
@@ -423,7 +447,7 @@ pub(super) mod tests {
             response.deletions.push(stats::Deletion { method: text.clone(), ..Default::default() });
             let slow = stats::SlowRequest { code: text.clone(), ..Default::default() };
             response.slow_requests.push(slow);
-            response
+            response.into()
         };
         let mut member = MemberStatus { name: "m".to_owned(), ..MemberStatus::default() };
         let sections = || View::ALL.into_iter().filter_map(View::section).collect();
@@ -437,7 +461,7 @@ pub(super) mod tests {
         let overdue = MemberStatus { is_overdue: true, ..member("/b/", 1000) };
         let members =
             [member("/a/", 10), member("/b/", 30), member("/a/", 40), member("/idle/", 0), overdue];
-        let rows = View::Prefixes.table(&members, SortKey::Calls).json();
+        let rows = View::Prefixes.table(&members, &TableQuery::sorted_by(SortKey::Calls)).json();
         let rates = rows.as_array().unwrap().iter();
         let rates =
             Vec::from_iter(rates.map(|row| json!([row["prefix"], row["calls_per_second"]])));
@@ -448,7 +472,7 @@ pub(super) mod tests {
     fn hostile_names_stay_text_in_every_view() {
         let members = [member("\x1b[2J\u{9b}\n\u{202e}", 1)];
         for view in View::ALL {
-            let table = view.table(&members, SortKey::Time);
+            let table = view.table(&members, &TableQuery::sorted_by(SortKey::Time));
             let texts = String::from_iter(table.rows.iter().flatten().map(Cell::text));
             let all = format!("{texts}{}", table.json());
             assert!(all.bytes().all(|byte| (b' '..=b'~').contains(&byte)), "{all:?}");
