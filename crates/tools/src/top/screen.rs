@@ -20,6 +20,8 @@ const MEMBERS_SHOWN_MAX: usize = 5;
 const DETAIL_LINES: u16 = 3;
 /// Text is shortened down to this width before a column is left out.
 const TEXT_WIDTH_MIN: usize = 22;
+/// The same for a member's problem, which has to fit beside a long name.
+const PROBLEM_WIDTH_MIN: usize = 12;
 /// Numbers get this width even while they are shorter, so that columns do not move.
 const NUMBER_WIDTH_MIN: usize = 5;
 const PAGE_ROWS: usize = 10;
@@ -219,6 +221,9 @@ fn fit_columns(table: &Table, space: usize) -> Vec<usize> {
     for (column, needed) in needed.iter().copied().enumerate() {
         let width = match table.is_numeric(column) {
             true => needed.max(NUMBER_WIDTH_MIN),
+            false if table.titles[column] == members_view::PROBLEM_TITLE => {
+                needed.min(free.saturating_sub(1).clamp(PROBLEM_WIDTH_MIN, TEXT_WIDTH_MIN))
+            }
             false => needed.min(TEXT_WIDTH_MIN),
         };
         let Some(rest) = free.checked_sub(width + 1) else { break };
