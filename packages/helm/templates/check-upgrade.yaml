@@ -13,9 +13,9 @@
   {{- if contains "prestop.sh" (toJson .lifecycle) }}
     {{- fail "the running members leave the cluster when they stop. First upgrade with Bitnami's chart and removeMemberOnContainerTermination=false" }}
   {{- end }}
-  {{- $running := regexFind `:v?3\.[5-9]\.` .image | trimAll ":v." }}
-  {{- $wanted := $.Values.etcdVersion | default (regexFind `^3\.\d` (toString $.Values.image.tag)) | default "3.5" }}
-  {{- if and (not (has "rusd" (.command | default list))) (not (hasPrefix $running $wanted)) }}
+  {{- /* Even patch releases apply some transactions differently, and the stores of a mixed cluster could diverge. */}}
+  {{- $running := regexFind `:v?3\.[5-9]\.\d+` .image | trimAll ":v" }}
+  {{- if and $running (not (has "rusd" (.command | default list))) (ne $running $.Values.etcdVersion) }}
     {{- fail (printf "the release runs etcd %s: take it over with etcdVersion=%s" $running $running) }}
   {{- end }}
 {{- end }}
@@ -30,6 +30,10 @@
 
 {{- with (include "rusd.live" (list . "ConfigMap" (print $name "-seeds")) | fromJson).data }}
   {{- $previous := . }}
+  {{- $shrinks := lt (int $.Values.replicaCount) (splitList "," .SEEDS | len) }}
+  {{- if and $shrinks (not $.Values.preUpgradeJob.enabled) }}
+    {{- fail "a lower replicaCount needs preUpgradeJob.enabled=true, which removes the surplus members" }}
+  {{- end }}
   {{- $recovered := and .SURVIVOR (not $.Values.recovery.survivor) }}
   {{- range include "rusd.members" $ | splitList "," }}
     {{- $hasVolume := include "rusd.live" (list $ "PersistentVolumeClaim" (print "data-" .)) | fromJson }}

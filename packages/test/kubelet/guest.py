@@ -71,7 +71,9 @@ def write_disk(packages: dict[str, bytes]) -> Path:
 
 def boot(packages: dict[str, bytes]) -> None:
     """Starts the guest, with these files in root's home directory. It imports the images among them."""
-    kernel = "root=/dev/vda rw rootflags=noinit_itable console=ttyS0 quiet mitigations=off init_on_alloc=0 net.ifnames=0"
+    kernel = (
+        "root=/dev/vda rw rootflags=noinit_itable console=ttyS0 quiet mitigations=off init_on_alloc=0 net.ifnames=0"
+    )
     variables = f"NODE_NAME={NODE_NAME} NODE={NODE} HOST={HOST} PODS={PODS} SHELL_PORT={SHELL_PORT}"
     start(
         "qemu-system-x86_64",

@@ -15,7 +15,8 @@ from .tools import BIN
 
 # archives.images puts every image below library/.
 ETCD_REPOSITORY = "library"
-ETCD_TAG = "3.5.17-0"
+ETCD_VERSION = "3.5.17"
+ETCD_TAG = f"{ETCD_VERSION}-0"
 
 
 def libraries(*programs: Path) -> list[File]:

@@ -10,7 +10,7 @@ from manual import PROFILE, sections
 from operations import RESTORE_AGE_SECONDS, printed_bump
 
 from . import guest
-from .images import ETCD_REPOSITORY, ETCD_TAG
+from .images import ETCD_REPOSITORY, ETCD_TAG, ETCD_VERSION
 from .network import NODE
 from .processes import log
 from .tools import KUBERNETES
@@ -73,7 +73,7 @@ def kubeadm() -> None:
 
         log("back to etcd")
         shell("mv etcd-before-rusd.yaml /etc/kubernetes/manifests/etcd.yaml")
-        shell("until etcdctl endpoint status | grep -F " + ETCD_TAG.partition("-")[0] + "; do sleep 2; done")
+        shell(f"until etcdctl endpoint status | grep -F {ETCD_VERSION}; do sleep 2; done")
         expect(shell("etcdctl get greeting"), "hello")
     finally:
         shell("rm -f /etc/kubernetes/manifests/*")

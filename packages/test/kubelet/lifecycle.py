@@ -5,7 +5,7 @@ from pathlib import Path
 
 from machine import expect
 
-from .images import ETCD_TAG
+from .images import ETCD_TAG, ETCD_VERSION
 from .network import NODE_NAME
 from .processes import RUN, error_of, run, wait_for
 from .release import SLOW_NODE, TIMEOUT, Release, get, pod_name
@@ -95,11 +95,14 @@ def single(release: Release) -> None:
     writer = Writer(release)
     with writer.writing(3):
         release.upgrade("replicaCount=3")
+    unguarded = "replicaCount=1,preUpgradeJob.enabled=false"
+    expect(error_of(lambda: release.upgrade(unguarded, DRY_RUN)), "needs preUpgradeJob.enabled")
     with writer.writing(1):
         run("helm", "rollback", "store", TIMEOUT)
     release.upgrade("auth.rbac.create=true")
     release.log_in()
     writer.verify(1)
+    assert get("configmap/store-etcd-seeds")["data"]["SELF_JOIN"] == "join", "the surplus volumes may hold data"
     requires_login(release)
 
 
@@ -115,9 +118,9 @@ def tls(release: Release) -> None:
         release.upgrade("logLevel=info")
     requires_login(release)
     for side, port in {"client": 2379, "peer": 2380}.items():
-        curl = ["curl", "-sS", "--cacert", "ca.crt", f"https://{release.host(0)}:{port}/version"]
-        expect(run(*curl, "--cert", "cert.pem", "--key", "key.pem", cwd=RUN / side), "etcdserver")
-        error_of(lambda: run(*curl, cwd=RUN / side))
+        # TLS 1.2 rejects a missing certificate within the handshake, so the error is always the same.
+        curl = ["curl", "-sS", "--tls-max", "1.2", "--cacert", RUN / side / "ca.crt"]
+        expect(error_of(lambda: run(*curl, f"https://{release.host(0)}:{port}/version")), "alert")
 
 
 def takeover(release: Release) -> None:
@@ -126,7 +129,7 @@ def takeover(release: Release) -> None:
     release.log_in()
     release.query("user", "add", release.user[0].removeprefix("--user="))
     release.etcdctl("auth", "enable")
-    expect(error_of(lambda: release.helm("upgrade", "--set=etcdVersion=3.6", DRY_RUN)), "runs etcd 3.5")
+    expect(error_of(lambda: release.helm("upgrade", "--set=etcdVersion=3.5", DRY_RUN)), f"runs etcd {ETCD_VERSION}")
 
     writer, members = Writer(release), release.member_ids()
     with writer.writing():
@@ -134,6 +137,7 @@ def takeover(release: Release) -> None:
     assert release.member_ids() == members
     for ordinal in range(3):
         expect(release.http(ordinal, "/metrics"), "rusd_disk_full")
+        assert "by other rules" not in run("kubectl", "logs", pod_name(ordinal))
     requires_login(release)
     with writer.writing():
         release.follow("helm: Replace a member")
@@ -142,7 +146,7 @@ def takeover(release: Release) -> None:
 def old_takeover(release: Release) -> None:
     """Releases of Bitnami's older charts are rejected until they are prepared. No pod needs to run."""
     run("kubectl", "cordon", NODE_NAME)
-    common = f"--set=etcdImage=etcd:{ETCD_TAG},withoutComponent=true"
+    common = f"--set=etcdImage=etcd:{ETCD_TAG},etcdVersion={ETCD_VERSION},withoutComponent=true"
     release.helm("install", common, "--set=removeMemberOnContainerTermination=true", chart=LIKE_BITNAMI)
     expect(error_of(lambda: release.helm("upgrade")), "removeMemberOnContainerTermination=false")
     run("helm", "uninstall", "store", "--cascade=foreground", "--wait")
