@@ -33,7 +33,7 @@ pub struct Listing {
     moment: Moment,
     /// Those that are left.
     versions: Versions,
-    /// Room for pieces, in turns: again once the piece that it held has been sent. The thread that
+    /// Buffers for chunks, the last used first; each is free once it was sent. The thread that
     /// reads is another one each time, and the allocator would keep room for each.
     buffers: [BytesMut; PIECES_ON_THEIR_WAY],
     /// All but the rows.
@@ -87,10 +87,14 @@ impl Listing {
     /// least. Reads the disk.
     pub fn read(&mut self, bytes: usize) -> Result<Bytes, BackendError> {
         let left = self.versions.bytes();
-        self.buffers.rotate_left(1);
-        let piece = &mut self.buffers[0];
         // Always as much, so that it does again.
-        piece.reserve(bytes.min(usize::try_from(left).unwrap_or(bytes)));
+        let size = bytes.min(usize::try_from(left).unwrap_or(bytes));
+        // Any buffer whose chunk was sent, or else the one used longest ago. A client that keeps up
+        // thus needs one or two.
+        let free = self.buffers.iter_mut().position(|buffer| buffer.try_reclaim(size));
+        self.buffers[..=free.unwrap_or(PIECES_ON_THEIR_WAY - 1)].rotate_right(1);
+        let piece = &mut self.buffers[0];
+        piece.reserve(size);
         let items = self.versions.take(usize::MAX, bytes as u64);
         for row in self.moment.rows(&items)? {
             bytes_field::encode(KVS, &row, piece);
