@@ -3,6 +3,7 @@
 use super::edition::Edition;
 use super::json::{Scanned, Scanner};
 use super::schema::Message;
+use crate::grpc::admission::{AdmissionError, Upload};
 use crate::grpc::middleware::bodies::ResponseBody;
 use crate::grpc::status;
 use axum::body::{Body, BodyDataStream};
@@ -19,9 +20,12 @@ pub enum Unread {
     /// What came is no message; for the client to read.
     Unfit(String),
     /// It is larger than `max` bytes.
-    TooLarge { max: usize },
+    TooLarge {
+        max: usize,
+    },
     /// The connection failed.
     Gone,
+    NotAdmitted(AdmissionError),
 }
 
 impl From<Unread> for Status {
@@ -29,6 +33,7 @@ impl From<Unread> for Status {
         match unread {
             Unread::Unfit(text) => Status::invalid_argument(text),
             Unread::TooLarge { max } => status::too_large(max + 1, max),
+            Unread::NotAdmitted(error) => error.into(),
             Unread::Gone => Status::invalid_argument("unexpected EOF"),
         }
     }
@@ -67,6 +72,22 @@ impl Requests {
 
     /// The next one; `None` if the body ends before it.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Unread> {
+        self.next_of(None).await
+    }
+
+    async fn next_chunk(
+        &mut self,
+        received: usize,
+        upload: Option<&mut Upload<'_>>,
+    ) -> Result<Option<Result<Bytes, axum::Error>>, Unread> {
+        let Some(upload) = upload else { return Ok(self.body.next().await) };
+        upload.read(received, self.body.next()).await.map_err(Unread::NotAdmitted)
+    }
+
+    async fn next_of(
+        &mut self,
+        mut upload: Option<&mut Upload<'_>>,
+    ) -> Result<Option<Bytes>, Unread> {
         loop {
             match self.scanner.scan(&self.text, self.ended).map_err(Unread::Unfit)? {
                 Scanned::Value { end } => {
@@ -82,7 +103,7 @@ impl Requests {
                 _ if self.text.len() > self.bytes_max => {
                     return Err(Unread::TooLarge { max: self.bytes_max });
                 }
-                _ => match self.body.next().await {
+                _ => match self.next_chunk(self.text.len(), upload.as_deref_mut()).await? {
                     Some(Ok(piece)) => self.take(piece),
                     Some(Err(_)) => return Err(Unread::Gone),
                     None => self.ended = true,
@@ -94,14 +115,15 @@ impl Requests {
     /// The message of a call that takes one, or none. What follows it counts for nothing, but is
     /// waited for as in etcd: a client that still sends could miss the answer. Since 3.6 nothing is
     /// waited for behind what cannot be read.
-    pub async fn only(mut self) -> Result<Option<Bytes>, Unread> {
-        let message = self.next().await;
-        if message.is_err() && self.edition.ends_at_unfit() {
+    pub async fn only(mut self, upload: &mut Upload<'_>) -> Result<Option<Bytes>, Unread> {
+        let message = self.next_of(Some(upload)).await;
+        let is_rejected = matches!(message, Err(Unread::NotAdmitted(_)));
+        if is_rejected || message.is_err() && self.edition.ends_at_unfit() {
             return message;
         }
         let mut passed_over = 0;
         while !self.ended && passed_over <= self.bytes_max {
-            match self.body.next().await {
+            match self.next_chunk(0, Some(upload)).await? {
                 Some(Ok(piece)) => passed_over += piece.len(),
                 _ => self.ended = true,
             }

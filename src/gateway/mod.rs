@@ -16,7 +16,8 @@ mod websocket;
 mod tests;
 
 use crate::grpc::Services;
-use crate::grpc::admission::CHUNK_BYTES;
+use crate::grpc::admission::{CHUNK_BYTES, Upload};
+use crate::grpc::services::may_wait_for_others;
 use crate::http::paths::{detour, sent_to};
 use crate::http::text::decode;
 use axum::Router;
@@ -31,6 +32,7 @@ use edition::{Edition, Write};
 use frames::{Answers, Requests, Unread};
 use futures_util::{StreamExt, stream};
 use headers::Said;
+use http_body::Body as _;
 use json::Transcoder;
 use rusd_base::clock::{Clock, SystemClock};
 use rusd_base::error::Error;
@@ -139,7 +141,8 @@ impl Gateway {
         body: Body,
     ) -> Result<Response<Body>, Status> {
         let said = Said::by(headers, SystemClock.now())?;
-        let message = self.only(route, body).await?;
+        let (message, upload) = self.only(route, body).await?;
+        let _upload = Some(upload).filter(|_| !may_wait_for_others(route.method));
         let _place = self.place(&said).await?;
         let mut answers = self.begin(route, said.metadata()?, message.into()).await;
         let mut response = match answers.begin_if_above(CHUNK_BYTES as usize).await? {
@@ -225,7 +228,7 @@ impl Gateway {
                 Err(other) => return Err(other.into()),
             }
         } else {
-            self.only(route, body).await?.into()
+            self.only(route, body).await?.0.into()
         };
         let place = self.place(&said).await?;
         Ok((self.begin(route, said.metadata()?, body).await, place))
@@ -242,9 +245,15 @@ impl Gateway {
         bytes.min(json::TEXT_BYTES_MAX / 2)
     }
 
-    async fn only(&self, route: &Route, body: Body) -> Result<Bytes, Status> {
-        let message = self.requests(route, body).only().await?;
-        Ok(message.unwrap_or(frames::EMPTY))
+    async fn only(&self, route: &Route, body: Body) -> Result<(Bytes, Upload<'_>), Status> {
+        // The text and the message are in memory together. One without a length may be the largest.
+        let announced = body.size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok());
+        let bytes =
+            announced.unwrap_or(self.services.message_bytes_max()).min(self.value_bytes_max());
+        let mut upload = Upload::new(self.services.admission(), self.peer.as_ref(), 2 * bytes);
+        let message = self.requests(route, body).only(&mut upload).await?.unwrap_or(frames::EMPTY);
+        upload.complete(message.len()).await?;
+        Ok((message, upload))
     }
 
     async fn place(&self, said: &Said) -> Result<OwnedSemaphorePermit, Status> {

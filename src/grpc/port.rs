@@ -6,7 +6,7 @@ use axum::body::Body;
 use http::{Request, Response};
 use http_body_util::Either;
 use hyper::body::Incoming;
-use rusd_transport::app::App;
+use rusd_transport::app::{App, ReceiveWindows};
 
 /// Serves the gRPC calls of a port.
 pub trait Calls: Clone + Send + Sync + 'static {
@@ -17,6 +17,10 @@ pub trait Calls: Clone + Send + Sync + 'static {
     /// See [`App::redirects`].
     fn redirects(&self) -> impl Future<Output = ()> + Send {
         std::future::pending()
+    }
+    /// See [`App::receive_windows`].
+    fn receive_windows(&self) -> ReceiveWindows {
+        ReceiveWindows::default()
     }
 }
 
@@ -56,5 +60,32 @@ impl<C: Calls> App for Port<C> {
 
     fn redirects(&self) -> impl Future<Output = ()> + Send {
         self.calls.redirects()
+    }
+
+    fn receive_windows(&self) -> ReceiveWindows {
+        self.calls.receive_windows()
+    }
+}
+
+/// A port of `--listen-client-http-urls`, whose uploads are bounded as those of a [`Port`] are.
+#[derive(Clone)]
+pub(crate) struct HttpPort {
+    pub pages: axum::Router,
+    pub windows: ReceiveWindows,
+}
+
+impl App for HttpPort {
+    type Body = Body;
+
+    async fn call(&self, request: Request<Incoming>) -> Response<Body> {
+        App::call(&self.pages, request).await
+    }
+
+    async fn page(&self, request: Request<Body>) -> Response<Body> {
+        self.pages.page(request).await
+    }
+
+    fn receive_windows(&self) -> ReceiveWindows {
+        self.windows
     }
 }

@@ -3,7 +3,7 @@
 use crate::actors::handle::LocalNode;
 use crate::actors::shutdown::{ShutdownHandle, ShutdownReason};
 use crate::gateway::{self, Gateway};
-use crate::grpc::port::{Port, RejectCalls};
+use crate::grpc::port::{HttpPort, Port, RejectCalls};
 use crate::grpc::traces::{self, Tracer};
 use crate::grpc::{self, GrpcOptions, Reads};
 use crate::http;
@@ -385,7 +385,7 @@ pub fn clients(
         }
     };
     let beside_grpc = if separate { axum::Router::new() } else { routes.clone() };
-    let web = guarded(routes);
+    let web = HttpPort { pages: guarded(routes), windows: member.admission.receive_windows() };
     let both = Port { pages: guarded(beside_grpc), calls: services };
     let (keepalive_interval, keepalive_timeout) =
         listen::keepalive(config.grpc_keepalive_interval, config.grpc_keepalive_timeout);

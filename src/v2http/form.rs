@@ -1,12 +1,45 @@
 //! Forms and escapes as Go's `net/http` and `net/url` read them.
 
+use crate::grpc::admission::{AdmissionError, Upload};
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, Method, Request};
+use futures_util::{StreamExt as _, stream};
 use rusd_transport::http1::LongQuery;
 
 /// Largest form of a body (Go's `net/http` parsePostForm).
-const FORM_BYTES_MAX: usize = 10 * 1024 * 1024;
+pub(super) const FORM_BYTES_MAX: usize = 10 * 1024 * 1024;
+
+fn has_form(request: &Request<Body>) -> bool {
+    let kind = request.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
+    let kind = kind.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
+    [Method::POST, Method::PUT, Method::PATCH].contains(request.method())
+        && kind.eq_ignore_ascii_case(b"application/x-www-form-urlencoded")
+}
+
+/// Receives the form in a request's body under admission control. [`Form::read`] then finds it in
+/// memory, and reports one that is too large or cut off.
+pub(super) async fn receive(
+    request: &mut Request<Body>,
+    upload: &mut Upload<'_>,
+) -> Result<(), AdmissionError> {
+    if !has_form(request) {
+        return Ok(());
+    }
+    let (mut chunks, mut text) =
+        (std::mem::take(request.body_mut()).into_data_stream(), Vec::new());
+    let mut failure = None;
+    while failure.is_none() && text.len() <= FORM_BYTES_MAX {
+        match upload.read(text.len(), chunks.next()).await? {
+            Some(Ok(chunk)) => text.extend_from_slice(&chunk),
+            Some(Err(error)) => failure = Some(error),
+            None => break,
+        }
+    }
+    upload.complete(text.len()).await?;
+    *request.body_mut() = Body::from_stream(stream::iter([failure.map_or(Ok(text), Err)]));
+    Ok(())
+}
 
 /// Names and values, those of the body first.
 #[derive(Debug, Default)]
@@ -15,13 +48,9 @@ pub(super) struct Form(Vec<(Vec<u8>, Vec<u8>)>);
 impl Form {
     /// Reads body and query, or says in Go's words why it cannot.
     pub(super) async fn read(request: Request<Body>) -> Result<Form, String> {
-        let (head, body) = request.into_parts();
-        let kind = head.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
-        let kind = kind.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
+        let (has_form, (head, body)) = (has_form(&request), request.into_parts());
         let mut form = Form::default();
-        if [Method::POST, Method::PUT, Method::PATCH].contains(&head.method)
-            && kind.eq_ignore_ascii_case(b"application/x-www-form-urlencoded")
-        {
+        if has_form {
             let body = axum::body::to_bytes(body, FORM_BYTES_MAX).await;
             form.add(&body.map_err(|_| "http: POST too large")?)?;
         }

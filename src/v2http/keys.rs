@@ -1,13 +1,13 @@
 //! `/v2/keys` (etcd v3.5.17 `v2http/client.go` keysHandler).
 
 use super::answer::{json_text, key_refusal, number, refusal, rejection};
-use super::form::Form;
+use super::form::{self, FORM_BYTES_MAX, Form};
 use super::request::{KeysRequest, asked};
 use super::{Api, Call};
 use crate::actors::handle::Node as _;
 use crate::actors::handle::tree::{Events, Refusal, Told};
-use crate::grpc::admission::{AdmissionError, Flow, Permit};
-use axum::body::{Body, Bytes};
+use crate::grpc::admission::{AdmissionError, Flow, Permit, Upload};
+use axum::body::{Body, Bytes, HttpBody as _};
 use axum::http::{Method, Request, Response, StatusCode};
 use futures_util::future::select;
 use futures_util::{StreamExt as _, stream};
@@ -41,10 +41,18 @@ impl Api {
         &self,
         call: &Call,
         key: &[u8],
-        request: Request<Body>,
+        mut request: Request<Body>,
     ) -> Response<Body> {
         let ended = Ended::wait(request.extensions());
-        let flow = Flow::new(None, request.extensions().get::<PeerInfo>(), key);
+        let peer = request.extensions().get::<PeerInfo>().cloned();
+        let flow = Flow::new(None, peer.as_ref(), key);
+        // The text and its values are in memory together.
+        let bytes =
+            request.body().size_hint().exact().unwrap_or(u64::MAX).min(FORM_BYTES_MAX as u64);
+        let mut upload = Upload::new(&self.admission, peer.as_ref(), 2 * bytes as usize);
+        if let Err(error) = form::receive(&mut request, &mut upload).await {
+            return rejection(error);
+        }
         let asked = Form::read(request)
             .await
             .map_err(|why| Error::new(Code::InvalidForm, why.as_bytes(), 0))

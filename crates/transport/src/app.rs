@@ -32,6 +32,19 @@ pub struct PeerInfo {
     pub addr: Arc<str>,
 }
 
+/// HTTP/2's flow-control windows: the request bytes that a client may send while nobody reads them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReceiveWindows {
+    pub stream_bytes: u32,
+    pub connection_bytes: u32,
+}
+
+impl Default for ReceiveWindows {
+    fn default() -> Self {
+        ReceiveWindows { stream_bytes: 1024 * 1024, connection_bytes: 16 * 1024 * 1024 }
+    }
+}
+
 /// What answers the requests of a listener. It never fails: an error is an answer too.
 pub trait App: Clone + Send + Sync + 'static {
     /// Of its responses.
@@ -44,6 +57,10 @@ pub trait App: Clone + Send + Sync + 'static {
     /// Completes when HTTP/2 clients are to prefer other servers; at once if they already are.
     fn redirects(&self) -> impl Future<Output = ()> + Send {
         std::future::pending()
+    }
+    /// The windows of each new connection.
+    fn receive_windows(&self) -> ReceiveWindows {
+        ReceiveWindows::default()
     }
 }
 

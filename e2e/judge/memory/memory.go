@@ -22,7 +22,7 @@ import (
 
 var Command = harness.Command{
 	Name:     "memory",
-	Help:     "a member that may have 512 MB, and clients who page through 1 GB or ask for 100 MB at once; as root",
+	Help:     "a member that may have 512 MB, and clients who page through 1 GB, ask for 100 MB or upload 700 MB at once; as root",
 	Programs: []harness.Program{harness.Server},
 	Run:      run,
 }
@@ -36,11 +36,15 @@ const (
 	// What one answer has of those who ask for much.
 	answerKeys = 100_000
 	putEvery   = 20 * time.Millisecond
+	// uploadEvery is the time between two bursts of uploads. A minute of them fits into the quota.
+	uploadEvery = 20 * time.Second
 	// Lists of 100 MB go out beside 50 readers, each with as large a share.
 	patience = 5 * time.Minute
 	// How long a small put may take meanwhile, for 99 of 100: it shares the disk with large ones.
 	putLimit = 500 * time.Millisecond
 )
+
+var uploadValue = make([]byte, 1_400_000)
 
 func key(i int) []byte { return fmt.Appendf(nil, "%s%08d", prefix, i) }
 
@@ -73,6 +77,20 @@ var callers = []caller{
 		q := many(r, keys)
 		q.SortOrder, q.SortTarget = pb.RangeRequest_DESCEND, pb.RangeRequest_VALUE
 		return forBytes(ctx, c, "Range", q)
+	}},
+	{"ask for 100 MB, the newest first", 4, func(ctx context.Context, c *grpc.ClientConn, r *rand.Rand, keys int) (int, error) {
+		q := many(r, keys)
+		q.SortOrder, q.SortTarget = pb.RangeRequest_DESCEND, pb.RangeRequest_MOD
+		return forBytes(ctx, c, "Range", q)
+	}},
+	{"ask for the newest of all keys", 2, func(ctx context.Context, c *grpc.ClientConn, _ *rand.Rand, keys int) (int, error) {
+		return forBytes(ctx, c, "Range", &pb.RangeRequest{
+			Key: key(0), RangeEnd: key(keys), Limit: 1, SortOrder: pb.RangeRequest_DESCEND, SortTarget: pb.RangeRequest_CREATE,
+		})
+	}},
+	{"upload 1.4 MB, all at once", 500, func(ctx context.Context, c *grpc.ClientConn, r *rand.Rand, _ int) (int, error) {
+		defer func() { time.Sleep(time.Until(time.Now().Truncate(uploadEvery).Add(uploadEvery))) }()
+		return forBytes(ctx, c, "Put", &pb.PutRequest{Key: fmt.Appendf(nil, "upload/%d", r.Intn(4)), Value: uploadValue})
 	}},
 	{"ask for 100 MB in a transaction", 4, func(ctx context.Context, c *grpc.ClientConn, r *rand.Rand, keys int) (int, error) {
 		return forBytes(ctx, c, "Txn", &pb.TxnRequest{Success: []*pb.RequestOp{harness.Op(many(r, keys))}})

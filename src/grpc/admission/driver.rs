@@ -31,8 +31,8 @@ pub(super) enum Listener {
     Request(oneshot::Sender<()>),
     /// A queued read. The grant itself starts it: its caller may be stalled, and never be polled.
     Job(Job),
-    /// A response being sent; told when it is reset.
-    Response(Flow, oneshot::Sender<()>),
+    /// An upload or a response on the wire; told when it is reset.
+    Transfer(Flow, oneshot::Sender<()>),
 }
 
 /// A claim on a pool, queued or granted. Dropping it releases the claim.
@@ -124,11 +124,11 @@ impl Admission {
                     (Some(own), _) => *own = Some((id, job)),
                     (None, gate) => drop(self.workers.run(move || gate.work(Some((id, job))))),
                 },
-                (Listener::Response(flow, sender), Event::Reset(reason)) => {
+                (Listener::Transfer(flow, sender), Event::Reset(reason)) => {
                     self.reporter.reset(&flow, reason, now);
                     let _ = sender.send(());
                 }
-                (Listener::Request(_) | Listener::Response(..), _) => {}
+                (Listener::Request(_) | Listener::Transfer(..), _) => {}
             }
         }
         result

@@ -8,6 +8,7 @@
 //! 2. Other requests wait for a pool, by deficit round robin over clients and then prefixes.
 //! 3. A timer resets a response at its deadline, when it has stalled while others wait for its
 //!    memory, and when it pins too much storage.
+//! 4. Before all that, a large request waits for the memory to be received in (`upload.rs`).
 //!
 //! `policy.rs` decides all of that, without a clock or a thread; `driver.rs` carries it out.
 //! Raft, apply and leases never call it. Watch streams have a pool that never blocks or resets
@@ -21,8 +22,10 @@ mod report;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod upload;
 
 pub use permit::Permit;
+pub(crate) use upload::{UNADMITTED_BYTES, Upload};
 
 use super::activity::Phase;
 use super::activity::current_call::PhaseTimer;
@@ -36,11 +39,12 @@ use report::Reporter;
 use rusd_base::limits::CHECKPOINT_LAG_BYTES;
 use rusd_base::{backpressure::WatchPool, clock::Clock, pacer::BulkPacer, threads};
 use rusd_mvcc::ReadCost;
-use rusd_transport::app::PeerInfo;
+use rusd_transport::app::{PeerInfo, ReceiveWindows};
 use std::hash::BuildHasher as _;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 
 /// Bytes in which large responses are read and sent, and the quantum of the fair queues.
 pub const CHUNK_BYTES: u64 = 128 * 1024;
@@ -49,8 +53,9 @@ pub const CHUNK_BYTES: u64 = 128 * 1024;
 const SMALL_READ_KEYS: u64 = 64;
 /// A write is small below this many bytes, if its response is at most [`CHUNK_BYTES`].
 const SMALL_WRITE_BYTES: u64 = 64 * 1024;
-/// Copies of a write in memory: in the inbox, the log, the WAL's and peers' buffers, the store.
-const COPIES_PER_WRITE: u64 = 6;
+/// Copies of a write in memory beside its upload: in the inbox, the log, the WAL's and peers'
+/// buffers, the store.
+const COPIES_PER_WRITE: u64 = 5;
 /// Memory of a snapshot: the messages being made and those being sent.
 const SNAPSHOT_BYTES: u64 = 512 * 1024;
 /// Index entries that an estimate visits on the connection's thread: a page of Kubernetes.
@@ -112,6 +117,8 @@ pub struct Admission {
     /// each write two thread switches.
     state: Mutex<State>,
     writers: throttle::WriterTracker,
+    /// One permit for each byte that a waiting upload may have sent.
+    waiting_uploads: Semaphore,
     hasher: RandomState,
     reporter: Reporter,
     runtime: Handle,
@@ -128,10 +135,24 @@ impl Admission {
         let state = Mutex::new(State { policy, throttle, listeners, pins });
         let (hasher, reporter, runtime) = (<_>::default(), Reporter::new(), Handle::current());
         let writers = throttle::WriterTracker::new(config.clock.now());
-        let admission =
-            Arc::new(Admission { config, state, writers, hasher, reporter, runtime, workers });
+        let waiting_uploads = Semaphore::new(upload::waiting_bytes_max(config.memory_bytes));
+        let admission = Arc::new(Admission {
+            config,
+            state,
+            writers,
+            waiting_uploads,
+            hasher,
+            reporter,
+            runtime,
+            workers,
+        });
         admission.start_timers();
         admission
+    }
+
+    /// The HTTP/2 windows with which the client ports keep waiting uploads within their bound.
+    pub(crate) fn receive_windows(&self) -> ReceiveWindows {
+        upload::receive_windows(self.config.memory_bytes)
     }
 
     /// Returns the cost of `request`. `estimate` gets a bound on the keys to visit, and returns

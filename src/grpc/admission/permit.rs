@@ -94,8 +94,8 @@ impl Permit {
         let ((mut head, body), (sender, reset)) = (response.into_parts(), oneshot::channel());
         head.extensions.insert(ResetSignal::new(reset));
         self.admission.update(|state, now| {
-            state.policy.begin_response(ticket.id, deadline, now);
-            state.listeners.insert(ticket.id, Listener::Response(self.flow, sender));
+            state.policy.begin_transfer(ticket.id, deadline, now);
+            state.listeners.insert(ticket.id, Listener::Transfer(self.flow, sender));
         });
         let report = move |is_stalled: bool| {
             let since = is_stalled.then(|| ticket.admission.config.clock.now());

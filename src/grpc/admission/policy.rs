@@ -3,7 +3,7 @@
 pub use super::queue::TicketId;
 use super::queue::{FairQueue, FlowKey};
 use super::{AdmissionError, CHUNK_BYTES};
-use Pool::{LargeRead, Proposal, SmallRead, Snapshot, Worker, Write};
+use Pool::{LargeRead, Proposal, SmallRead, Snapshot, Upload, Worker, Write};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -16,6 +16,8 @@ pub const WRITE_WAIT_MAX: Duration = Duration::from_secs(2);
 const STALL_MAX: Duration = Duration::from_secs(3);
 /// The same for a snapshot, which is expensive to repeat.
 const SNAPSHOT_STALL_MAX: Duration = Duration::from_secs(60);
+/// The same for an upload, which has had no effect yet.
+const UPLOAD_STALL_MAX: Duration = Duration::from_secs(2);
 /// Bytes that a flow may have in the Raft log, unapplied, while others write too. A write counts
 /// as at least a 1,024th of it, and at most half, so that one can follow while another is synced.
 const PROPOSAL_WINDOW_BYTES: u64 = 1024 * 1024;
@@ -38,6 +40,8 @@ pub enum Pool {
     LargeRead,
     Write,
     Snapshot,
+    /// Bytes of large requests, from their beginning on the wire until they are executed.
+    Upload,
     /// Bytes proposed and not yet applied.
     Proposal,
     /// Threads that read.
@@ -45,8 +49,8 @@ pub enum Pool {
 }
 
 impl Pool {
-    pub const ALL: [Pool; 6] = [SmallRead, LargeRead, Write, Snapshot, Proposal, Worker];
-    pub const MEMORY: [Pool; 4] = [SmallRead, LargeRead, Write, Snapshot];
+    pub const ALL: [Pool; 7] = [SmallRead, LargeRead, Write, Snapshot, Upload, Proposal, Worker];
+    pub const MEMORY: [Pool; 5] = [SmallRead, LargeRead, Write, Snapshot, Upload];
 }
 
 /// A request for `size` units of a pool, which costs its flow `cost_bytes` in the fair queue.
@@ -111,7 +115,7 @@ struct PoolState {
 enum Phase {
     Queued { since: Instant },
     Executing,
-    Responding { deadline: Option<Instant>, stalled_since: Option<Instant> },
+    Transferring { deadline: Option<Instant>, stalled_since: Option<Instant> },
     Reset,
 }
 
@@ -125,7 +129,7 @@ struct TicketState {
 #[derive(Debug, PartialEq)]
 pub struct Policy {
     /// In the order of [`Pool::ALL`].
-    pools: [PoolState; 6],
+    pools: [PoolState; 7],
     tickets: BTreeMap<TicketId, TicketState>,
     pub(super) last_id: TicketId,
     events: Vec<(TicketId, Event)>,
@@ -137,9 +141,9 @@ impl Policy {
         let memory = |parts: u64| (memory_bytes / 24 * parts, u64::MAX, u64::MAX);
         let pools = Pool::ALL.map(|pool| {
             let (capacity, client_window, flow_window) = match pool {
-                SmallRead => memory(4),
+                SmallRead => memory(3),
                 LargeRead => memory(16),
-                Write => memory(3),
+                Write | Upload => memory(2),
                 Snapshot => memory(1),
                 Proposal => (u64::MAX, PROPOSAL_CLIENT_WINDOW_BYTES, PROPOSAL_WINDOW_BYTES),
                 Worker => (workers + 2 * SPARE_WORKERS, workers + SPARE_WORKERS, workers),
@@ -207,22 +211,22 @@ impl Policy {
     }
 
     /// Puts a granted ticket under the timer. It counts as stalled until its body is first polled.
-    pub fn begin_response(&mut self, id: TicketId, deadline: Option<Instant>, now: Instant) {
+    pub fn begin_transfer(&mut self, id: TicketId, deadline: Option<Instant>, now: Instant) {
         if let Some(ticket) = self.tickets.get_mut(&id) {
-            ticket.phase = Phase::Responding { deadline, stalled_since: Some(now) };
+            ticket.phase = Phase::Transferring { deadline, stalled_since: Some(now) };
         }
     }
 
-    /// Records since when a response has been waiting for its client; `None` if it is not.
+    /// Records since when a transfer has been waiting for its client; `None` if it is not.
     pub fn set_stalled_since(&mut self, id: TicketId, since: Option<Instant>) {
-        if let Some(Phase::Responding { stalled_since, .. }) = self.phase(id) {
+        if let Some(Phase::Transferring { stalled_since, .. }) = self.phase(id) {
             *stalled_since = since;
         }
     }
 
     /// Resets a response, once. A ticket that has no response yet is left alone.
     pub fn reset(&mut self, id: TicketId, reason: ResetReason) {
-        if let Some(phase @ Phase::Responding { .. }) = self.phase(id) {
+        if let Some(phase @ Phase::Transferring { .. }) = self.phase(id) {
             *phase = Phase::Reset;
             self.events.push((id, Event::Reset(reason)));
         }
@@ -258,7 +262,7 @@ impl Policy {
                     self.events.push((id, Event::Rejected(pool, now - since)));
                     self.release(id, now);
                 }
-                (Phase::Responding { deadline: Some(deadline), .. }, _) if now >= deadline => {
+                (Phase::Transferring { deadline: Some(deadline), .. }, _) if now >= deadline => {
                     self.reset(id, ResetReason::Deadline);
                 }
                 _ => {}
@@ -267,19 +271,23 @@ impl Policy {
         Pool::MEMORY.into_iter().for_each(|pool| self.reset_stalled(pool, now));
     }
 
-    /// Resets as many stalled responses as the waiters need, the longest stalled first.
+    /// Resets as many stalled transfers as the waiters need, the longest stalled first.
     fn reset_stalled(&mut self, pool: Pool, now: Instant) {
         let usage = self.usage(pool);
         if usage.queued_requests == 0 {
             return;
         }
-        let stall_max = if pool == Snapshot { SNAPSHOT_STALL_MAX } else { STALL_MAX };
+        let stall_max = match pool {
+            Snapshot => SNAPSHOT_STALL_MAX,
+            Upload => UPLOAD_STALL_MAX,
+            _ => STALL_MAX,
+        };
         let mut missing = (usage.used + usage.queued_size).saturating_sub(usage.capacity);
         let mut stalled = Vec::new();
         for (id, ticket) in self.tickets.iter().filter(|(_, ticket)| ticket.claim.pool == pool) {
             match ticket.phase {
                 Phase::Reset => missing = missing.saturating_sub(ticket.claim.size),
-                Phase::Responding { stalled_since: Some(at), .. } if now >= at + stall_max => {
+                Phase::Transferring { stalled_since: Some(at), .. } if now >= at + stall_max => {
                     stalled.push((at, *id, ticket.claim.size));
                 }
                 _ => {}

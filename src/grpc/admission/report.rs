@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 /// Least time between two log lines with the same reason.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// Labels in the order of [`Pool::ALL`], and of [`ResetReason`].
-const POOLS: [&str; 6] = ["small_read", "large_read", "write", "snapshot", "proposal", "worker"];
+const POOLS: [&str; 7] =
+    ["small_read", "large_read", "write", "snapshot", "upload", "proposal", "worker"];
 const RESET_REASONS: [&str; 3] = ["deadline", "stalled", "pinned"];
 
 pub struct Reporter(LogLimiter);
@@ -39,7 +40,7 @@ impl Reporter {
     pub fn reset(&self, flow: &Flow, reason: ResetReason, now: Instant) {
         let reason = RESET_REASONS[reason as usize];
         metrics().admission_resets.with_label_values(&[reason]).inc();
-        self.log("admission control reset a response", reason, flow, now);
+        self.log("admission control reset a response or an upload", reason, flow, now);
     }
 
     pub fn usage(&self, pools: &[(Pool, Usage)], watch: &WatchPool) {

@@ -11,11 +11,12 @@ const MIB: u64 = 1 << 20;
 fn random_claim(policy: &Policy, dice: &mut TestRng) -> Option<Claim> {
     let scale = dice.below(28);
     let bytes = dice.below(1 << scale);
-    match dice.below(6) {
+    match dice.below(7) {
         0 => Some(Claim::worker(bytes)),
         1 => Some(Claim::proposal(bytes)),
         2 => Some(Claim::memory(Pool::Snapshot, MIB)),
         3 => policy.write_claim(bytes, dice.below(20 * MIB)).ok(),
+        4 => Some(Claim::memory(Pool::Upload, bytes.min(2 * MIB))),
         _ => policy.read_claim(bytes).ok(),
     }
 }
@@ -45,7 +46,7 @@ fn policy_keeps_its_budget_and_leaks_nothing() {
                 }
                 (3 | 4, Some((.., stalled))) => {
                     *stalled = Some(now).filter(|_| dice.below(3) > 0);
-                    policy.begin_response(id, None, now);
+                    policy.begin_transfer(id, None, now);
                     policy.set_stalled_since(id, *stalled);
                 }
                 (5, _) => {
@@ -70,7 +71,11 @@ fn policy_keeps_its_budget_and_leaks_nothing() {
                     }
                     Event::Reset(_) => {
                         let (claim, _, stalled) = granted[&id];
-                        let seconds_min = if claim.pool == Pool::Snapshot { 31 } else { 3 };
+                        let seconds_min = match claim.pool {
+                            Pool::Snapshot => 31,
+                            Pool::Upload => 2,
+                            _ => 3,
+                        };
                         assert!((now - stalled.expect("it was moving")).as_secs() >= seconds_min);
                         assert!(policy.usage(claim.pool).queued_requests > 0, "it hurt nobody");
                     }

@@ -5,6 +5,7 @@ pub mod bodies;
 pub mod credentials;
 pub mod metrics;
 pub mod observer;
+pub(crate) mod read_ahead;
 pub mod traces;
 
 use crate::actors::handle::NodeHandle;

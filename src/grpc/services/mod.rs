@@ -13,8 +13,9 @@ pub mod stats;
 pub mod watch;
 
 use super::activity::CallRecord;
+use super::admission::Admission;
 use super::context::{GrpcContext, GrpcOptions, Reads};
-use super::middleware::{self, bodies::ResponseBody};
+use super::middleware::{self, bodies::ResponseBody, read_ahead::ReadAheadBody};
 use super::streaming::large_response;
 use super::{port, status};
 use crate::actors::handle::NodeHandle;
@@ -28,12 +29,12 @@ use rusd_pb::etcdserverpb::{
     auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer,
     lease_server::LeaseServer, maintenance_server::MaintenanceServer, watch_server::WatchServer,
 };
-use rusd_pb::methods::{self, Lookup};
+use rusd_pb::methods::{self, Kind, Lookup};
 use rusd_pb::rusdpb::monitor_server::MonitorServer;
 use rusd_pb::{health::health_server::HealthServer, rusdpb::stats_server::StatsServer};
 use rusd_pb::{v3electionpb::election_server::ElectionServer, v3lockpb::lock_server::LockServer};
 use rusd_state::apply::Reply;
-use rusd_transport::app::PeerInfo;
+use rusd_transport::app::{PeerInfo, ReceiveWindows};
 use std::pin::Pin;
 use std::sync::Arc;
 use tonic::codec::CompressionEncoding;
@@ -112,12 +113,39 @@ impl Services {
         }
     }
 
+    pub(crate) fn admission(&self) -> &Arc<Admission> {
+        self.0.context.admission()
+    }
+
+    /// Serves a call from within this process, such as the gateway's.
     pub async fn call<B>(&self, request: http::Request<B>) -> http::Response<ResponseBody>
+    where
+        B: http_body::Body<Data = Bytes, Error: Into<StdError>> + Send + Unpin + 'static,
+    {
+        self.route(request, false).await
+    }
+
+    /// A request that `is_from_wire` still needs admission to be received.
+    async fn route<B>(
+        &self,
+        request: http::Request<B>,
+        is_from_wire: bool,
+    ) -> http::Response<ResponseBody>
     where
         B: http_body::Body<Data = Bytes, Error: Into<StdError>> + Send + Unpin + 'static,
     {
         let servers = &*self.0;
         middleware::intercept(&servers.context, request, |method, request| async move {
+            let (mut request, mut upload) = (request.map(ReadAheadBody::new), None);
+            let peer = request.extensions().get().cloned();
+            if is_from_wire && method.kind == Kind::Unary {
+                let (body, bytes_max) = (request.body_mut(), self.message_bytes_max());
+                match body.admit(self.admission(), peer.as_ref(), bytes_max).await {
+                    Ok(admitted) => upload = admitted,
+                    Err(error) => return Status::from(error).into_http(),
+                }
+            }
+            let _upload = upload.filter(|_| !may_wait_for_others(method.service));
             let response = match method.service {
                 "etcdserverpb.KV" => servers.kv.clone().call(request),
                 "etcdserverpb.Watch" => servers.watch.clone().call(request),
@@ -141,12 +169,22 @@ impl Services {
 
 impl port::Calls for Services {
     async fn answer(&self, request: http::Request<Incoming>) -> http::Response<ResponseBody> {
-        self.call(request).await
+        self.route(request, true).await
+    }
+
+    fn receive_windows(&self) -> ReceiveWindows {
+        self.admission().receive_windows()
     }
 
     async fn redirects(&self) {
         self.0.context.node.state().lifecycle.wait_for(Lifecycle::redirects_clients).await;
     }
+}
+
+/// Whether the calls of a service, or of its path, may wait for other clients without a time limit,
+/// as a campaign does. They must not keep an upload's memory meanwhile.
+pub(crate) fn may_wait_for_others(service: &str) -> bool {
+    !service.trim_start_matches('/').starts_with("etcdserverpb.")
 }
 
 /// The status for a reply that does not belong to its request: a bug of this server.

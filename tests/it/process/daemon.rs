@@ -342,6 +342,14 @@ impl Member {
         kill_process(Pid::from_child(process), signal).unwrap();
     }
 
+    /// The most resident memory that the process has had.
+    pub fn peak_memory_mib(&self) -> u64 {
+        let path = format!("/proc/{}/status", self.process.as_ref().expect("runs").id());
+        let status = std::fs::read_to_string(path).unwrap();
+        let kib = status.split("VmHWM:").nth(1).unwrap().split_whitespace().next().unwrap();
+        kib.parse::<u64>().unwrap() / 1024
+    }
+
     /// Name and nice value of each thread.
     pub fn threads(&self) -> Vec<(String, i32)> {
         let tasks = format!("/proc/{}/task", self.process.as_ref().expect("runs").id());

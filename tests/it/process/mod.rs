@@ -58,5 +58,6 @@ mod tcpproxy;
 mod top;
 mod traces;
 mod txn_precheck;
+mod uploads;
 mod watch;
 mod write_stall;

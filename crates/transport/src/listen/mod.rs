@@ -15,7 +15,7 @@ mod socket;
 pub use bind::{Listener, bind, bind_with};
 pub use keepalive::keepalive;
 
-use crate::app::{App, PeerInfo};
+use crate::app::{App, PeerInfo, ReceiveWindows};
 use crate::conn_task::{ConnTask, StreamExecutor, reset_stream_on};
 use crate::connection_workers::{self, EdgeThreads};
 use crate::http1;
@@ -53,10 +53,6 @@ pub const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(300);
 pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 /// First and longest pause after a failed accept (no file descriptors left, mostly).
 const ACCEPT_PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
-/// Request bytes in flight on one stream.
-const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
-/// Request bytes in flight on one connection: what it can hold while nobody reads them.
-const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 /// Header bytes of one request (Go: 1 MiB).
 const HEADER_BYTES_MAX: u32 = 1024 * 1024;
 /// Streams that a client may reset before the server takes them up. While the member is busy the
@@ -202,13 +198,17 @@ pub async fn serve_shared(
     Ok(())
 }
 
-fn builder(options: &ServeOptions, streams: StreamExecutor) -> http2::Builder<StreamExecutor> {
+fn builder(
+    options: &ServeOptions,
+    windows: ReceiveWindows,
+    streams: StreamExecutor,
+) -> http2::Builder<StreamExecutor> {
     let mut http = http2::Builder::new(streams);
     http.timer(TokioTimer::new())
         // Pages get theirs from their `App`; gRPC's answers have none, as in Go.
         .auto_date_header(false)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .initial_stream_window_size(windows.stream_bytes)
+        .initial_connection_window_size(windows.connection_bytes)
         // Not told where there is no limit, as by Go's gRPC. The library keeps streams that it has
         // reset for 5 s: twice as many as may be open, or 8,192 where nothing is told.
         .max_concurrent_streams(Some(options.max_concurrent_streams).filter(|&max| max < u32::MAX))
@@ -341,7 +341,7 @@ async fn http2<A, S>(
         }
     });
     let streams = StreamExecutor::default();
-    let http = builder(&shared.options, streams.clone());
+    let http = builder(&shared.options, shared.app.receive_windows(), streams.clone());
     let stream = TokioIo::new(LatePong::new(stream, first, held));
     let mut serving = ConnTask::new(http.serve_connection(stream, service), streams);
     let mut stopping = shared.stopping.clone();
