@@ -24,7 +24,7 @@ export RUST_TEST_THREADS
 .DEFAULT_GOAL := help
 .PHONY: help build release packages installs operations chart kubelet check test test-ignored unit it sim e2e diff deploy-test \
 	kill mixed chaos swap-test random-ops versus power-cut e2e-run e2e-short clients patroni kubernetes kubernetes-storage \
-	incidents inspection-test bench fuzz cluster run fmt lint fix verify clean ci field door judge judges
+	incidents inspection-test bench fuzz cluster run fmt lint fix release-check verify clean ci field door judge judges
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -164,6 +164,10 @@ lint: ## rustfmt, clippy, the public API, gofmt, go vet, ruff and mypy; shellche
 fix: ## Apply clippy's suggestions and format
 	cargo clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
+
+release-check: ## Everything that a release needs, on the packaged build; resumable, as root: ARGS=--list, "--only REGEX", --publish
+	cd e2e && go build -o bin/release ./release
+	e2e/bin/release $(ARGS)
 
 verify: lint test ## What to run before a push: lint and test
 

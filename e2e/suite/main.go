@@ -42,7 +42,7 @@ type options struct {
 	tiers                              tierFlag
 	suite                              edition
 	run, binary, report, against       string
-	etcdSrc, lastRelease               string
+	etcdSrc, lastRelease, baseline     string
 	updateLedger, readme, strict, list bool
 	netns, buildOnly, serverOutput     bool
 	proxy                              bool
@@ -61,6 +61,7 @@ func parse() options {
 	flag.StringVar(&o.against, "against", "rusd", "rusd, or etcd for etcd itself, in the version of the suite")
 	flag.StringVar(&o.etcdSrc, "etcd-src", "", "take suite and tools from this etcd checkout instead of Go modules")
 	flag.StringVar(&o.lastRelease, "last-release", "", "etcd 3.4 binary for the upgrade tests, which skip without one; later suites have theirs")
+	flag.StringVar(&o.baseline, "baseline", "", "report of a run with --against etcd: what etcd passed there must pass, and the rest is counted apart")
 	flag.BoolVar(&o.updateLedger, "update-ledger", false, "add newly passing tests to the suite's ledger in e2e")
 	flag.BoolVar(&o.readme, "readme", false, "write the numbers of this run into README.md")
 	flag.BoolVar(&o.strict, "strict", false, "any failing test makes the run red, in the ledger or not")
@@ -78,6 +79,7 @@ func parse() options {
 			o.suite = e
 		}
 	}
+	o.strict = o.strict || o.baseline != ""
 	o.netns = o.netns || o.jobs > 1
 	if o.deadline == 0 {
 		o.deadline = o.suite.deadline
@@ -111,7 +113,7 @@ func parse() options {
 	if _, err := regexp.Compile(o.run); err != nil {
 		step.Failf("--run: %w", err)
 	}
-	for _, p := range []*string{&o.root, &o.binary, &o.report, &o.etcdSrc, &o.lastRelease} {
+	for _, p := range []*string{&o.root, &o.binary, &o.report, &o.etcdSrc, &o.lastRelease, &o.baseline} {
 		if *p == "" {
 			continue
 		}
@@ -182,11 +184,18 @@ func compat(o options) int {
 		step.Failf("no test matches")
 	}
 
+	var onEtcd baseline
+	if o.baseline != "" {
+		onEtcd = readBaseline(o.baseline, o.suite.version, selected)
+	}
+
 	going, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer cancel()
 	started := time.Now()
 	results, stopped := runAll(going, o, suite, selected)
-	rep := newReport(o, suite, started, results)
+	counted, apart := onEtcd.split(results)
+	rep := newReport(o, suite, started, counted)
+	rep.Apart = apart
 	return finish(o, rep, stopped)
 }
 

@@ -41,6 +41,8 @@ type report struct {
 	Gained   []string          `json:"gained"`
 	Tiers    []tierReport      `json:"tiers"`
 	Tests    []result          `json:"tests"`
+	// Apart has the tests that etcd fails or skips in the --baseline. They are in none of the counts.
+	Apart []result `json:"apart,omitempty"`
 }
 
 func newReport(o options, s *suite, started time.Time, results []result) *report {
@@ -170,6 +172,9 @@ func finish(o options, r *report, stopped bool) int {
 		fmt.Printf("tier %d: %d of %d passed, %d failed, %d skipped in %.0fs (%s)\n", t.Tier, t.Passed, t.Run, t.Failed, t.Skipped, t.Seconds, t.Name)
 	}
 	fmt.Printf("report: %s\nlogs:   %s\n", o.report, filepath.Join(o.out(), "logs"))
+	for _, t := range r.Apart {
+		fmt.Printf("counted apart, since etcd does not pass it: %s (%s: %s)\n", t.Test, o.against, t.Result)
+	}
 	for _, name := range r.Lost {
 		fmt.Printf("LOST: %s passed before and must pass\n", name)
 	}
@@ -191,7 +196,7 @@ func finish(o options, r *report, stopped bool) int {
 	return 0
 }
 
-const readmeBegin, readmeEnd = "<!-- tiers:begin (written by scripts/etcd-e2e-compat.sh --readme) -->", "<!-- tiers:end -->"
+const readmeBegin, readmeEnd = "<!-- tiers:begin (written by make release-check, or scripts/etcd-e2e-compat.sh --readme) -->", "<!-- tiers:end -->"
 
 func updateReadme(o options, r *report) {
 	path := filepath.Join(o.root, "README.md")

@@ -59,14 +59,25 @@ type run struct {
 	spent map[int]float64
 }
 
-// runAll runs the tests one after another, or so many at a time. A failure of an earlier repetition
-// stays a failure.
+// runAll runs the tests, o.jobs at a time, and then the timed ones alone. It reports whether it was stopped.
 func runAll(going context.Context, o options, s *suite, names []string) ([]result, bool) {
 	logs := filepath.Join(o.out(), "logs")
 	step.Must(os.RemoveAll(logs))
 	for _, pkg := range o.suite.packages {
 		step.Must(os.MkdirAll(filepath.Dir(filepath.Join(logs, o.suite.name(pkg, "x"))), 0o755))
 	}
+	shared, timed := splitTimed(names)
+	results := runBatch(going, o, s, shared)
+	if len(timed) > 0 && going.Err() == nil {
+		fmt.Println("the tests that measure time, one at a time:")
+		o.jobs = 1
+		results = append(results, runBatch(going, o, s, timed)...)
+	}
+	return results, going.Err() != nil
+}
+
+// runBatch runs the tests o.jobs at a time. A failure of an earlier repetition stays a failure.
+func runBatch(going context.Context, o options, s *suite, names []string) []result {
 	r := &run{
 		o: o, names: names, results: make([]result, len(names)),
 		weight: readLedger(o).seconds, spent: map[int]float64{},
@@ -87,8 +98,7 @@ func runAll(going context.Context, o options, s *suite, names []string) ([]resul
 			step.Must(<-ends)
 		}
 	}
-	done := slices.DeleteFunc(r.results, func(r result) bool { return r.Test == "" })
-	return done, going.Err() != nil
+	return slices.DeleteFunc(r.results, func(r result) bool { return r.Test == "" })
 }
 
 // ownNetworkMark is set in the environment where a run has a network of its own.
@@ -138,7 +148,7 @@ func (r *run) note(number int, how result) {
 	defer r.Unlock()
 	for _, t := range r.o.suite.tiers {
 		if regexp.MustCompile(t.Regex).MatchString(how.Test) {
-			r.spent[t.Number] += how.Seconds
+			r.spent[t.Number] += how.Seconds / float64(r.o.jobs)
 		}
 	}
 	weight := r.weight[how.Test] + 0.2

@@ -1,0 +1,67 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+)
+
+// check is one step of a release check.
+type check struct {
+	name string
+	// script runs in bash, in the repository. $PROGRAM is the packaged server, and $OUT the directory for results.
+	script string
+	// suite is the version of etcd whose suite the script runs on rusd, with its report in $OUT/NAME.json.
+	suite string
+}
+
+// buildCheck makes the packages, and takes $PROGRAM out of the tar archive. All other checks wait for it.
+var buildCheck = check{name: "packages", script: `rm -rf target/packages
+scripts/setup.sh packages
+tar -xzOf target/packages/rusd-v*.tar.gz --wildcards --no-wildcards-match-slash '*/etcd' >"$PROGRAM"
+chmod +x "$PROGRAM"
+"$PROGRAM" --version
+scripts/etcd-e2e-compat.sh --build-only`}
+
+// suiteJobs is how many tests of etcd's suites run at once.
+const suiteJobs = 4
+
+// suiteChecks run a suite on etcd, which may fail tests, and then require the rest of rusd.
+func suiteChecks(minor string) []check {
+	run := fmt.Sprintf("scripts/etcd-e2e-compat.sh --suite %s --jobs %d", minor, suiteJobs)
+	onEtcd := fmt.Sprintf(`"$OUT/baseline-%s.json"`, minor)
+	return []check{
+		{name: "baseline-" + minor, script: fmt.Sprintf("rm -f %[2]s\n%[1]s --against etcd --report %[2]s || (($? == 1))\ntest -s %[2]s", run, onEtcd)},
+		{name: "suite-" + minor, suite: minor, script: fmt.Sprintf(`%s --binary "$PROGRAM" --baseline %s --report "$OUT/suite-%s.json"`, run, onEtcd, minor)},
+	}
+}
+
+// checks are in the order in which they run. The scripts and make targets find $PROGRAM in $RUSD_BIN or $RUSD. Those that
+// need failpoints or the source build the same commit again.
+var checks = slices.Concat([]check{
+	buildCheck,
+	{name: "lint-and-test", script: "scripts/setup.sh verify\nmake test-ignored"},
+	{name: "minimum-rust", script: `version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+rustup toolchain install "$version" --profile minimal
+cargo "+$version" check --locked --workspace --all-targets`},
+	{name: "old-formats", script: `RUSD_IT_BINARY=$PROGRAM make it RUN=formats::
+"$PROGRAM" history show --from testdata/history-1 --at latest 2>&1 | grep "revision 4"`},
+}, suiteChecks("3.5"), suiteChecks("3.6"), suiteChecks("3.7"), []check{
+	{name: "short-tests", script: "scripts/setup.sh e2e-short"},
+	{name: "crashes", script: "make kill swap-test mixed"},
+	{name: "linearizability", script: "make chaos"},
+	{name: "corrupt-stores", script: "env -u RUSD_BIN make e2e-run NAME=heal"},
+	{name: "simulation", script: "for first in 1 1000000 2000000 3000000; do make sim SEED=$first SEEDS=2000; done"},
+	{name: "fuzzing", script: "make fuzz SECONDS=60"},
+	{name: "versus-etcd", script: "scripts/setup.sh versus SEEDS=50"},
+	{name: "random-operations", script: `make random-ops SEEDS=200 ARGS="--jobs 8"`},
+	{name: "power-cuts", script: "scripts/setup.sh power-cut"},
+	{name: "memory-limit", script: "make e2e-run NAME=memory"},
+	{name: "kubernetes", script: "make kubernetes kubernetes-storage"},
+	{name: "client-libraries", script: "make clients"},
+	{name: "deployments", script: "make deploy-test"},
+	{name: "installs", script: "make installs"},
+	{name: "manual", script: "make operations"},
+	{name: "chart", script: `scripts/setup.sh chart
+scripts/setup.sh kubelet PROGRAM="$PROGRAM"`},
+	{name: "readme", script: "packages/test/bare.py"},
+})

@@ -1,0 +1,66 @@
+// Command release runs everything that a release needs on the packaged build of one commit. It can be stopped and resumed,
+// and writes one result file, from which the tables of the README and the testing page are made.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+
+	"rusd/e2e/step"
+)
+
+func main() {
+	if err := step.Try(run); err != nil {
+		fmt.Fprintln(os.Stderr, "release-check:", err)
+		os.Exit(1)
+	}
+}
+
+func run() {
+	root := flag.String("root", ".", "the repository")
+	only := flag.String("only", "", "run only the build and the checks whose names match this regular expression")
+	list := flag.Bool("list", false, "print the checks with their commands, and stop")
+	publishes := flag.Bool("publish", false, "once all checks have passed, write the result into README.md and docs")
+	lastRelease := flag.String("last-release", "", "an etcd 3.4.45 binary, without which the mixed-version tests of the 3.5 suite skip")
+	flag.Parse()
+	if flag.NArg() > 0 {
+		step.Failf("unexpected argument %q", flag.Arg(0))
+	}
+	wanted := step.Get(regexp.Compile(*only))
+	if !slices.ContainsFunc(checks, func(c check) bool { return wanted.MatchString(c.name) }) {
+		step.Failf("no check matches %q; see --list", *only)
+	}
+	selected := slices.DeleteFunc(slices.Clone(checks), func(c check) bool { return c != buildCheck && !wanted.MatchString(c.name) })
+	if *list {
+		for _, c := range selected {
+			fmt.Printf("%s\n    %s\n", c.name, strings.ReplaceAll(c.script, "\n", "\n    "))
+		}
+		return
+	}
+	if os.Geteuid() != 0 {
+		step.Failf("root is needed, for network namespaces, loop devices and control groups")
+	}
+
+	if *lastRelease != "" {
+		step.Must(os.Setenv("ETCD_LAST_RELEASE", step.Get(filepath.Abs(*lastRelease))))
+	}
+	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	defer cancel()
+	r := newRunner(step.Get(filepath.Abs(*root)))
+	r.runAll(ctx, selected)
+	fmt.Printf("%d of %d checks have passed: %s\n", len(checks)-len(r.record.pending(checks)), len(checks), r.recordPath())
+	if pending := r.record.pending(selected); len(pending) > 0 {
+		step.Failf("run it again to go on with: %s", strings.Join(pending, ", "))
+	}
+	if *publishes {
+		publish(r.root, &r.record, checks)
+	}
+}

@@ -1,0 +1,132 @@
+package main
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"syscall"
+	"time"
+
+	"rusd/e2e/step"
+)
+
+const (
+	// checkTimeout ends a check that hangs.
+	checkTimeout = 4 * time.Hour
+	// stopTimeout is how long a check may clean up after SIGTERM.
+	stopTimeout = 30 * time.Second
+)
+
+// runner runs checks on the commit that is checked out in root.
+type runner struct {
+	root string
+	// out has the result file, the packaged server and a log for each check.
+	out    string
+	record record
+}
+
+// newRunner goes on from the results of an earlier run on the same commit, if the program that it tested is still there.
+func newRunner(root string) *runner {
+	r := &runner{root: root}
+	commit := r.cleanCommit()
+	r.out = filepath.Join(root, "e2e", "out", "release", commit)
+	step.Must(os.MkdirAll(r.out, 0o755))
+	if _, err := os.Stat(r.recordPath()); err == nil {
+		readJSON(r.recordPath(), &r.record)
+	}
+	if r.record.Commit != commit || r.record.ProgramSHA256 != r.programDigest() {
+		r.record = record{Commit: commit, Cores: runtime.NumCPU(), Checks: map[string]outcome{}}
+	}
+	return r
+}
+
+func (r *runner) recordPath() string { return filepath.Join(r.out, "result.json") }
+func (r *runner) program() string    { return filepath.Join(r.out, "rusd") }
+
+// programDigest returns "" if there is no program yet.
+func (r *runner) programDigest() string {
+	program, err := os.ReadFile(r.program())
+	if err != nil {
+		return ""
+	}
+	return fmt.Sprintf("%x", sha256.Sum256(program))
+}
+
+// cleanCommit returns the commit that is checked out, and fails if the files differ from it.
+func (r *runner) cleanCommit() string {
+	git := func(args ...string) string {
+		output, err := exec.Command("git", append([]string{"-C", r.root}, args...)...).CombinedOutput()
+		step.Mustf(err, "git %s: %s", args[0], output)
+		return strings.TrimSpace(string(output))
+	}
+	if changes := git("status", "--porcelain"); changes != "" {
+		step.Failf("a release is one commit, but these files differ from it:\n%s", changes)
+	}
+	return git("rev-parse", "HEAD")
+}
+
+// runAll runs the checks that have not passed, until ctx ends. The first builds the program, so only its failure ends the run.
+func (r *runner) runAll(ctx context.Context, all []check) {
+	for i, c := range all {
+		if !r.record.Checks[c.name].Passed {
+			fmt.Printf("%s [%d/%d] %-20s", time.Now().Format(time.TimeOnly), i+1, len(all), c.name)
+			r.run(ctx, c)
+		}
+		if ctx.Err() != nil || !r.record.Checks[all[0].name].Passed {
+			return
+		}
+	}
+}
+
+// run runs one check and records its outcome, unless ctx has stopped it.
+func (r *runner) run(ctx context.Context, c check) {
+	log := step.Get(os.OpenFile(filepath.Join(r.out, c.name+".log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644))
+	defer log.Close()
+	limited, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	command := exec.CommandContext(limited, "bash", "-euxo", "pipefail", "-c", c.script)
+	command.Dir, command.Stdout, command.Stderr = r.root, log, log
+	command.Env = r.environment()
+	command.SysProcAttr, command.WaitDelay = &syscall.SysProcAttr{Setpgid: true}, stopTimeout
+	command.Cancel = func() error { return syscall.Kill(-command.Process.Pid, syscall.SIGTERM) }
+	began := time.Now()
+	err := command.Run()
+	if ctx.Err() != nil {
+		fmt.Println("stopped")
+		return
+	}
+	if r.cleanCommit() != r.record.Commit {
+		step.Failf("another commit was checked out during %s", c.name)
+	}
+
+	result := outcome{Passed: err == nil, Seconds: int(time.Since(began).Seconds()), Failures: r.record.Checks[c.name].Failures}
+	if err != nil {
+		result.Failures++
+		fmt.Printf("FAILED (%v): %s\n", err, log.Name())
+	} else {
+		fmt.Printf("passed in %d s\n", result.Seconds)
+	}
+	if result.Passed && c.suite != "" {
+		readJSON(filepath.Join(r.out, c.name+".json"), &result.Suite)
+	}
+	r.record.Checks[c.name], r.record.ProgramSHA256 = result, r.programDigest()
+	r.record.write(r.recordPath())
+}
+
+// environment points all scripts at the packaged server. It drops the variables by which the make that started this
+// program would pass its own arguments on, and those that would shorten a check.
+func (r *runner) environment() (env []string) {
+	for _, variable := range os.Environ() {
+		switch name, _, _ := strings.Cut(variable, "="); name {
+		case "MAKEFLAGS", "MFLAGS", "MAKELEVEL", "ARGS", "NAME", "RUN", "SEED", "SEEDS", "BUG":
+		default:
+			env = append(env, variable)
+		}
+	}
+	return append(env, "OUT="+r.out, "PROGRAM="+r.program(), "RUSD="+r.program(), "RUSD_BIN="+r.program())
+}

@@ -1,0 +1,31 @@
+//go:build linux
+
+package main
+
+import (
+	"path"
+	"regexp"
+	"slices"
+)
+
+// timedTests assert a latency or a rate, so that other tests on the same CPUs can fail them. They run once, alone, after
+// all the others.
+var timedTests = []*regexp.Regexp{
+	// A watch response may be 150 ms late, beside readers that use all the CPU they get.
+	regexp.MustCompile(`^TestWatchDelayFor`),
+	// A fixed number of calls within a time limit.
+	regexp.MustCompile(`^TestCtlV3AuthCertCNWithWithConcurrentOperation$`),
+	regexp.MustCompile(`^TestEtcdHealthyWithTinySnapshotCatchupEntries$`),
+}
+
+// splitTimed returns the tests that may share the machine, and those that need it for themselves.
+func splitTimed(names []string) (shared, timed []string) {
+	for _, name := range names {
+		if slices.ContainsFunc(timedTests, func(rule *regexp.Regexp) bool { return rule.MatchString(path.Base(name)) }) {
+			timed = append(timed, name)
+		} else {
+			shared = append(shared, name)
+		}
+	}
+	return shared, timed
+}
