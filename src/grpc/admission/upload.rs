@@ -96,7 +96,7 @@ impl<'a> Upload<'a> {
 
     async fn admit(&self) -> Result<(Arc<Ticket>, oneshot::Receiver<()>)> {
         let admission = self.admission;
-        // Neither the user nor the key is known yet, so connections take turns in place of prefixes.
+        // Neither the user nor the key is known yet, so connections take turns as prefixes do.
         let mut flow = Flow::new(None, self.peer, b"");
         flow.prefix = flow.address.as_deref().unwrap_or_default().to_owned().into();
         let sent_max = UNADMITTED_BYTES + admission.receive_windows().stream_bytes as usize;
