@@ -1,4 +1,4 @@
-// Command judge runs programs that judge an etcd server from outside.
+// Command judge runs the end-to-end tests, which use rusd and etcd as processes. e2e/README.md describes their groups.
 package main
 
 import (
@@ -7,71 +7,72 @@ import (
 	"os"
 
 	"rusd/e2e/harness"
-	"rusd/e2e/judge/authority"
-	"rusd/e2e/judge/authtable"
-	"rusd/e2e/judge/badinput"
-	"rusd/e2e/judge/behind"
-	"rusd/e2e/judge/chaos"
-	"rusd/e2e/judge/check"
-	"rusd/e2e/judge/crowd"
-	"rusd/e2e/judge/damage"
-	"rusd/e2e/judge/dashboard"
-	"rusd/e2e/judge/diff"
-	"rusd/e2e/judge/discovery"
-	"rusd/e2e/judge/door"
-	"rusd/e2e/judge/du"
-	"rusd/e2e/judge/gateway"
-	"rusd/e2e/judge/grown"
-	"rusd/e2e/judge/heal"
-	"rusd/e2e/judge/history"
-	"rusd/e2e/judge/http1"
-	"rusd/e2e/judge/importing"
-	"rusd/e2e/judge/incidents"
-	"rusd/e2e/judge/join"
-	"rusd/e2e/judge/k8sload"
-	"rusd/e2e/judge/kill"
-	"rusd/e2e/judge/kubernetes"
-	"rusd/e2e/judge/leases"
-	"rusd/e2e/judge/locks"
-	"rusd/e2e/judge/memory"
-	"rusd/e2e/judge/mixed"
-	"rusd/e2e/judge/offline"
-	"rusd/e2e/judge/ports"
-	"rusd/e2e/judge/powercut"
-	"rusd/e2e/judge/pprof"
-	"rusd/e2e/judge/randomops"
-	"rusd/e2e/judge/shares"
-	"rusd/e2e/judge/snapshot"
-	"rusd/e2e/judge/soak"
-	"rusd/e2e/judge/top"
-	"rusd/e2e/judge/upgrade"
-	v2 "rusd/e2e/judge/v2"
-	"rusd/e2e/judge/versus"
-	"rusd/e2e/judge/watch"
-	"rusd/e2e/judge/watchload"
+	"rusd/e2e/judge/differential/bboltfile"
+	"rusd/e2e/judge/differential/discovery"
+	"rusd/e2e/judge/differential/http1"
+	"rusd/e2e/judge/differential/jsongateway"
+	"rusd/e2e/judge/differential/locks"
+	"rusd/e2e/judge/differential/permissions"
+	"rusd/e2e/judge/differential/ports"
+	"rusd/e2e/judge/differential/randomcalls"
+	"rusd/e2e/judge/differential/upgradecheck"
+	"rusd/e2e/judge/differential/v2api"
+	"rusd/e2e/judge/differential/watch"
+	"rusd/e2e/judge/faults/badinput"
+	"rusd/e2e/judge/faults/binaryswap"
+	"rusd/e2e/judge/faults/chaos"
+	"rusd/e2e/judge/faults/filedamage"
+	"rusd/e2e/judge/faults/kill"
+	"rusd/e2e/judge/faults/powercut"
+	"rusd/e2e/judge/faults/randomops"
+	"rusd/e2e/judge/faults/storerepair"
+	"rusd/e2e/judge/faults/versus"
+	"rusd/e2e/judge/load/fairness"
+	"rusd/e2e/judge/load/k8sload"
+	"rusd/e2e/judge/load/leases"
+	"rusd/e2e/judge/load/manyclients"
+	"rusd/e2e/judge/load/memory"
+	"rusd/e2e/judge/load/soak"
+	"rusd/e2e/judge/load/watchload"
+	"rusd/e2e/judge/operations/carotation"
+	"rusd/e2e/judge/operations/catchup"
+	"rusd/e2e/judge/operations/dashboard"
+	"rusd/e2e/judge/operations/du"
+	"rusd/e2e/judge/operations/history"
+	"rusd/e2e/judge/operations/incidents"
+	"rusd/e2e/judge/operations/join"
+	"rusd/e2e/judge/operations/kubernetes"
+	"rusd/e2e/judge/operations/mixedcluster"
+	"rusd/e2e/judge/operations/offlinetools"
+	"rusd/e2e/judge/operations/pprof"
+	"rusd/e2e/judge/operations/snapshot"
+	"rusd/e2e/judge/operations/takeover"
+	"rusd/e2e/judge/operations/top"
+	"rusd/e2e/judge/operations/upgrade"
 	"rusd/e2e/step"
 )
 
+// commands are in the order of their names.
 var commands = []harness.Command{
-	authority.Command,
-	authtable.Command,
+	carotation.Command,
+	permissions.Command,
 	badinput.Command,
-	behind.Command,
+	catchup.Command,
 	chaos.Command,
-	check.Command,
-	crowd.Command,
-	damage.Command,
+	upgradecheck.Command,
+	manyclients.Command,
+	filedamage.Command,
 	dashboard.Command,
-	diff.Command,
+	randomcalls.Command,
 	discovery.Command,
-	door.Command,
+	binaryswap.Command,
 	du.Command,
-	gateway.Command,
-	grown.Command,
-	heal.Command,
+	jsongateway.Command,
+	bboltfile.Command,
+	storerepair.Command,
 	history.Command,
 	http1.Command,
-	importing.Command,
+	takeover.Command,
 	incidents.Command,
 	join.Command,
 	k8sload.Command,
@@ -82,19 +83,19 @@ var commands = []harness.Command{
 	leases.WritesCommand,
 	locks.Command,
 	memory.Command,
-	mixed.Command,
+	mixedcluster.Command,
 	k8sload.NoMaintenanceCommand,
-	offline.Command,
+	offlinetools.Command,
 	ports.Command,
 	powercut.Command,
 	pprof.Command,
 	randomops.Command,
-	shares.Command,
+	fairness.Command,
 	snapshot.Command,
 	soak.Command,
 	top.Command,
 	upgrade.Command,
-	v2.Command,
+	v2api.Command,
 	versus.Command,
 	watch.Command,
 	watchload.Command,

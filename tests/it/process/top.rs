@@ -1,4 +1,4 @@
-//! `rusd top --once`. The live view is tested in a terminal, by `e2e/judge/top`.
+//! `rusd top --once`. The live view is tested in a terminal, by `make e2e-run NAME=top`.
 
 use super::auth::{QUICK, enable, log_in, with_token};
 use super::command::{Finished, rusd};
