@@ -105,19 +105,3 @@ func lowerBound(r row) sample {
 	calls := float64(got.Calls)
 	return sample{CPU: got.CPUSeconds / calls * 1000, Switches: got.ContextSwitches / calls, Device: got.DeviceBytes / calls / mib * 1000}
 }
-
-// lowerBoundText is the page's paragraph on the lower bound; empty if it was not measured.
-func (r results) lowerBoundText() string {
-	name := lowerBoundName(defaultNodes)
-	figure := func(column string) float64 { return columnNamed(column).figure(r.Samples, sample{Row: name}, rusdName) }
-	if figure(cpuPerThousand) == 0 {
-		return ""
-	}
-	text := fmt.Sprintf("\n**The lower bound** for 5,000 nodes is %s ms of CPU time and %s context switches per call",
-		rounded(figure(cpuPerThousand)), rounded(figure(contextSwitches)))
-	if device := figure(devicePerThousand); device > 0 {
-		text += fmt.Sprintf(", with %s KiB written to the device", rounded(device*1024/1000))
-	}
-	return text + ". That is the cost of three single-threaded processes that do only Raft's I/O for the same writes: they forward, " +
-		"replicate, fsync, commit, respond and send the watch events. They have no TLS, gRPC or store, and serve no reads." + r.runNote(name) + "\n"
-}

@@ -31,6 +31,8 @@ type options struct {
 	merge                                    bool
 	// commit and build label the results.
 	commit, build string
+	// page is a directory for the page and its data file, instead of docs.
+	page string
 }
 
 func main() {
@@ -63,11 +65,12 @@ func parse() (o options) {
 	flag.StringVar(&o.against, "against", usualEtcd, "etcd to measure beside it; 3.7 is built when first asked for, and some rows have goals beside it; "+noCheckpoints+": rusd that writes none")
 	flag.StringVar(&o.beside, "beside", "", "another server to measure beside it instead of an etcd, such as an older rusd")
 	flag.StringVar(&o.out, "out", "", "file for the table of all figures (default: e2e/out/benchmarks.md)")
-	flag.BoolVar(&o.full, "full", false, "the rows that docs/benchmarks.md shows, against etcd "+goalsEtcd+"; as root")
+	flag.StringVar(&o.page, "page", "", "write the page and its data file to this directory instead of docs, and check no goals; with --render, publish them from there")
+	flag.BoolVar(&o.full, "full", false, "the rows of docs/"+resultsFile+", against etcd "+goalsEtcd+"; as root")
 	flag.BoolVar(&o.merge, "merge", false, "replace only the rows of --run or --goals in docs/benchmarks.md, labelled with their commit and build; by default against etcd "+goalsEtcd)
 	flag.StringVar(&o.commit, "commit", "", "the commit that the server was built from, for the page (default without --binary: the one checked out)")
 	flag.StringVar(&o.build, "build", "", "the command that built the server of --binary, for the page, such as 'make release'")
-	flag.BoolVar(&o.render, "render", false, "rewrite docs/benchmarks.md and its charts from docs/"+resultsFile+", without measuring")
+	flag.BoolVar(&o.render, "render", false, "rewrite docs/benchmarks.md, the chart and the README's figures from docs/"+resultsFile+", without measuring")
 	flag.StringVar(&o.only, "run", "", "only rows whose name matches this regular expression; some that take long are measured only so")
 	flag.BoolVar(&o.goals, "goals", false, "the rows that have goals, beside etcd "+goalsEtcd+"; as root, half an hour a round")
 	flag.BoolVar(&o.list, "list", false, "print the names of all rows and stop")
@@ -108,8 +111,8 @@ func (o options) checkMerge() {
 	switch {
 	case o.only == "":
 		step.Failf("--merge needs --run or --goals")
-	case o.quick || o.render || o.beside != "" || o.against == noCheckpoints:
-		step.Failf("--merge cannot be used with --quick, --render, --beside or --against %s", noCheckpoints)
+	case o.quick || o.render || o.page != "" || o.beside != "" || o.against == noCheckpoints:
+		step.Failf("--merge cannot be used with --quick, --render, --page, --beside or --against %s", noCheckpoints)
 	case o.binary != "" && (o.commit == "" || o.build == ""):
 		step.Failf("--merge with --binary needs --commit and --build, to label the rows")
 	}
@@ -117,8 +120,7 @@ func (o options) checkMerge() {
 
 func bench(o options) {
 	if o.render {
-		docs := filepath.Join(o.root, "docs")
-		publish(docs, loadResults(docs))
+		publishInRepository(o.root, loadResults(cmp.Or(o.page, filepath.Join(o.root, "docs"))))
 		return
 	}
 	only := step.Get(regexp.Compile(o.only))
@@ -178,7 +180,7 @@ func bench(o options) {
 		}
 	}
 	report(o, reference.name, samples)
-	if o.against == goalsEtcd && o.beside == "" && !o.quick {
+	if o.against == goalsEtcd && o.beside == "" && o.page == "" && !o.quick {
 		wrong = append(wrong, missed(rows, samples, reference.name)...)
 	}
 	if len(wrong) > 0 {
@@ -209,13 +211,12 @@ func report(o options, reference string, samples []sample) {
 	path := cmp.Or(o.out, filepath.Join(work, "benchmarks.md"))
 	writeFile(path, table(o, reference, samples))
 	fmt.Println("table:", path)
-	dir := filepath.Join(o.root, "docs")
-	if o.merge {
-		publish(dir, loadResults(dir).merge(describeRun(o, reference, samples)))
-		return
+	switch run := describeRun(o, reference, samples); {
+	case o.merge:
+		publishInRepository(o.root, loadResults(filepath.Join(o.root, "docs")).merge(run))
+	case o.page != "" || o.quick || o.only != "" || o.beside != "" || o.against == noCheckpoints:
+		publish(cmp.Or(o.page, filepath.Join(work, "page")), run)
+	default:
+		publishInRepository(o.root, run)
 	}
-	if o.quick || o.only != "" || o.beside != "" || o.against == noCheckpoints {
-		dir = filepath.Join(work, "page")
-	}
-	publish(dir, describeRun(o, reference, samples))
 }

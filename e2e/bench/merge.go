@@ -58,22 +58,19 @@ func (r results) runs() []runInfo {
 	return all
 }
 
+// runIndex returns the index in runs of the run that measured a row.
+func (r results) runIndex(row string) int {
+	return 1 + slices.IndexFunc(r.Merged, func(run mergedRun) bool { return slices.Contains(run.Rows, row) })
+}
+
 // runLabel names the run, commit and build that a row was measured with. It is empty if the page has only one run.
 func (r results) runLabel(row string) string {
 	if len(r.Merged) == 0 {
 		return ""
 	}
-	i := 1 + slices.IndexFunc(r.Merged, func(run mergedRun) bool { return slices.Contains(run.Rows, row) })
+	i := r.runIndex(row)
 	run := r.runs()[i]
 	return fmt.Sprintf("Run %d: `%s`, %s", i+1, run.Commit, run.Build)
-}
-
-// runNote is runLabel as a further sentence of a paragraph.
-func (r results) runNote(row string) string {
-	if label := r.runLabel(row); label != "" {
-		return " (" + label + ".)"
-	}
-	return ""
 }
 
 // runCell is runLabel as a further cell of a table's line.

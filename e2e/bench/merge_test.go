@@ -28,7 +28,7 @@ func TestMergeReplacesWholeRowsAndLabelsEachFigure(t *testing.T) {
 	for _, want := range []string{
 		"1 client | 1 ms | 9 ms | Run 1: `aaa`, build of aaa |",
 		"1,000 clients | 3 ms | 9 ms | Run 2: `ccc`, build of ccc |",
-		"per call | 4 ms | 9 ms | Run 3: `ddd`, build of ddd |",
+		"nodes | 4 ms | 9 ms | Run 3: `ddd`, build of ddd |",
 		"| Run 3 | |\n|---|---|\n| rusd | Commit `ddd`",
 	} {
 		if !strings.Contains(files[pageFile], want) {

@@ -16,14 +16,10 @@ type selection struct {
 	column string
 }
 
-// A section shows those of its figures that the run has measured, as a chart if it names one, or else as a table.
+// A section is a group of cases. The page gives its method, and those of its figures in which rusd is no better.
 type section struct {
-	title, text, chart string
-	figures            []selection
-	// complete keeps the figures in which rusd is no better in this section, not in the last one.
-	complete bool
-	// footer, if set, returns the text after the figures.
-	footer func(results) string
+	title, text string
+	figures     []selection
 }
 
 const (
@@ -57,13 +53,14 @@ var (
 )
 
 var sections = []section{
-	{title: "Kubernetes workload", complete: true, footer: results.lowerBoundText, text: "Each node renews a lease object of 500 bytes every 10 s. For every ten " +
+	{title: "Kubernetes workload", text: "Each node renews a lease object of 500 bytes every 10 s. For every ten " +
 		"renewals there are two updates of 6 KiB pods, two new events and two reads, of which one in 50 lists a namespace of " +
 		"100 pods: 5,000 nodes make 800 calls a second. Writes are compare-and-swap transactions, and three clients watch all " +
 		"leases and pods with previous values. Clients and peers use mutual TLS, and a run has three compactions. Latency " +
 		"counts from when a call was due. Unless stated, there are three members and 30,000 pods, and costs are summed over " +
 		"the members. The client is synthetic. Bytes that the processes write are from `/proc/PID/io`; the block device's " +
-		"counter adds the file system's journal and metadata.", figures: []selection{
+		"counter adds the file system's journal and metadata. The data file's lower bound is the cost of three single-threaded " +
+		"processes that do only Raft's I/O for the same writes, without TLS, gRPC, a store or reads.", figures: []selection{
 		{"5,000 nodes: CPU time per call", largeCluster, "", cpuPerThousand},
 		{"5,000 nodes: written to the device per call", largeCluster, "", devicePerThousand},
 		{"5,000 nodes: written by the processes per call", largeCluster, "", writtenPerThousand},
@@ -81,7 +78,7 @@ var sections = []section{
 		{"No pauses, 1 member, 150,000 pods: CPU time per call", unpacedLarge, "", cpuPerThousand},
 		{"No pauses, 1 member, 150,000 pods: memory", unpacedLarge, "", peakMemory},
 	}},
-	{title: "Network disks and distant members", complete: true, text: "The Kubernetes workload with 2,000 nodes, or 320 calls a " +
+	{title: "Network disks and distant members", text: "The Kubernetes workload with 2,000 nodes, or 320 calls a " +
 		"second. The delays are simulated, in the same way for both servers: a seccomp filter holds each fsync, and a TCP proxy " +
 		"delays the traffic between members. Clients are not delayed. Reads are of one pod, and go to all three members.", figures: []selection{
 		{"fsync +8 ms: write median", slowDiskCluster, "", p50},
@@ -94,7 +91,7 @@ var sections = []section{
 	}},
 	{title: "Kubernetes-style lists", text: "The client pages as kube-apiserver does: 500 keys at a time, at a fixed revision, with keys " +
 		"and values of 100 bytes. The 3 million keys are written in random order. etcd counts all remaining keys for " +
-		"every page. This is a synthetic client, not a Kubernetes cluster.", chart: "lists", figures: []selection{
+		"every page. This is a synthetic client, not a Kubernetes cluster.", figures: []selection{
 		{"Page out of 300,000 keys, median", smallPages, "", p50},
 		{"Memory while paging 300,000 keys", smallPages, "", peakMemory},
 		{"Page out of 3 million keys, median", largePages, "", p50},
@@ -118,7 +115,7 @@ var sections = []section{
 		{"Put p99 at 500/s, 3 members", stalled, beforeIt, p99},
 		{"Put p99 at 500/s, 1 member, empty store", slowWatch, beforeIt, p99},
 	}},
-	{title: "Overload and failures", text: "Put latency is that of a separate client at 500 puts/s.", chart: "overload", footer: results.confinement, figures: []selection{
+	{title: "Overload and failures", text: "Put latency is that of a separate client at 500 puts/s.", figures: []selection{
 		{"Put p99 while 200 clients list 2 MB", listBurst, "puts at 500/s " + besideIt, p99},
 		{"Put p99 while 8 clients list 100 MB", hugeLists, besideCallers, p99},
 		{"Memory while 8 clients list 100 MB", hugeLists, "", peakMemory},
@@ -149,21 +146,21 @@ var sections = []section{
 	}},
 }
 
-// headlines are the figures of the README's chart.
+// headlines are the ten figures that lead the page, and make the README's chart.
 var headlines = []selection{
 	{"CPU time per call, 5,000 Kubernetes nodes", largeCluster, "", cpuPerThousand},
 	{"Write p99, 5,000 Kubernetes nodes", largeCluster, "", p99},
+	{"Memory, 5,000 Kubernetes nodes", largeCluster, "", peakMemory},
 	{"CPU time per put, 1 client", lonePut, "", cpuPerThousand},
 	{"CPU time per put, 1,000 clients", manyPuts, "", cpuPerThousand},
 	{"Page out of 300,000 keys, median", smallPages, "", p50},
-	{"Page out of 3 million keys, median", largePages, "", p50},
 	{"Put p99 while 200 clients list 2 MB", listBurst, "puts at 500/s " + besideIt, p99},
 	{"Memory after restart, 1 GB store", largeStart, "", peakMemory},
 	{"Restart after SIGKILL, 1 GB store", largeStart, "", p50},
 	{"Defragmentation, 1 GB store", defrag, "", p50},
 }
 
-// isOnPage reports whether the page shows a figure of the named row.
+// isOnPage reports whether the named row belongs in the page's data file.
 func isOnPage(row string) bool {
 	shows := func(s section) bool {
 		return slices.ContainsFunc(s.figures, func(f selection) bool { return f.row == row })
@@ -261,37 +258,15 @@ func (r results) tally() (all, noBetter int) {
 	return all, noBetter
 }
 
-// render returns the page and its charts, by their paths.
+// render returns the page and the README's chart, by their paths.
 func render(r results) map[string]string {
-	files := map[string]string{assetsDir + "/summary.svg": chart(r.Reference, r.selected(headlines))}
+	leading := r.selected(headlines)
 	var page strings.Builder
-	page.WriteString(r.introduction())
+	page.WriteString(pageHead + r.table(leading))
 	var noBetter []comparison
 	for _, s := range sections {
-		var shown []comparison
-		for _, c := range r.selected(s.figures) {
-			if c.better() || s.complete {
-				shown = append(shown, c)
-			} else {
-				noBetter = append(noBetter, c)
-			}
-		}
-		if len(shown) == 0 {
-			continue
-		}
-		fmt.Fprintf(&page, "\n## %s\n\n%s\n\n", s.title, s.text)
-		if s.chart == "" {
-			page.WriteString(r.table(shown))
-		} else {
-			path := assetsDir + "/" + s.chart + ".svg"
-			files[path] = chart(r.Reference, shown)
-			fmt.Fprintf(&page, "![%s: rusd and %s](%s)\n", s.title, r.Reference, path)
-		}
-		if s.footer != nil {
-			page.WriteString(s.footer(r))
-		}
+		noBetter = append(noBetter, slices.DeleteFunc(r.selected(s.figures), comparison.better)...)
 	}
-	page.WriteString(r.overhead())
 	all, count := r.tally()
 	fmt.Fprintf(&page, "\n## Where rusd is no better\n\nrusd is worse, or less than %.0f%% better, in %d of the %d figures in the data file.",
 		margin*100, count, all)
@@ -300,30 +275,30 @@ func render(r results) map[string]string {
 	} else {
 		page.WriteString("\n")
 	}
-	files[pageFile] = page.String()
-	return files
+	page.WriteString(r.overhead() + r.method())
+	return map[string]string{pageFile: page.String(), assetsDir + "/summary.svg": chart(r.Reference, leading)}
 }
 
-func (r results) introduction() string {
-	return fmt.Sprintf(`# Benchmarks
+const pageHead = `# Benchmarks
 
 <!-- Written by "make bench". Edit e2e/bench/page.go, then run: make bench ARGS=--render -->
 
-%sThe servers take turns, each case on a fresh data directory. The load comes from etcd's own benchmark tool where that
-can generate it. Cases have one member unless stated; memory is peak RSS, summed over the members. A p99 of a few
-milliseconds can halve or double between runs. [results.json](%s) has the full results.
-`, r.runTables(), resultsFile)
-}
+Lower is better. [results.json](` + resultsFile + `) has all cases and rounds.
 
-// confinement describes the case in which only one server has figures, because the kernel has killed the other.
-func (r results) confinement() string {
-	killed := slices.ContainsFunc(r.Samples, func(s sample) bool { return s.is(confinedRow, oomKilled) && s.Server == r.Reference })
-	memory := columnNamed(peakMemory).figure(r.Samples, sample{Row: confinedRow}, rusdName)
-	if !killed || memory == 0 {
-		return ""
+`
+
+// method describes the runs, and the groups of cases that they have.
+func (r results) method() string {
+	text := "\n## Method\n\n" + r.runTables() + `A figure is the median of its rounds. The servers take turns, each case on a fresh data directory. The load comes from
+etcd's own benchmark tool where that can generate it. Cases have one member unless stated; memory is peak RSS, summed over
+the members. A p99 of a few milliseconds can halve or double between runs.
+`
+	for _, s := range sections {
+		if len(r.selected(s.figures)) > 0 {
+			text += fmt.Sprintf("\n**%s.** %s\n", s.title, s.text)
+		}
 	}
-	return fmt.Sprintf("\nIn a 512 MB cgroup, rusd serves a 1 GB store to 54 listing clients with %s MiB. %s is OOM-killed.%s\n",
-		rounded(memory), r.Reference, r.runNote(confinedRow))
+	return text
 }
 
 func (r results) table(figures []comparison) string {

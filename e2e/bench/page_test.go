@@ -22,12 +22,12 @@ func TestPageMatchesItsDataFile(t *testing.T) {
 
 func TestPageSelectsExistingRowsAndChartsOnlyCosts(t *testing.T) {
 	rows := rowsOf(options{keys: 1_000_000, nodes: defaultNodes})
-	for _, s := range append([]section{{chart: "summary", figures: headlines}}, sections...) {
+	for _, s := range append([]section{{title: "chart", figures: headlines}}, sections...) {
 		for _, f := range s.figures {
 			if !slices.ContainsFunc(rows, func(r row) bool { return r.name == f.row }) {
 				t.Errorf("%s: there is no row %q", f.label, f.row)
 			}
-			if s.chart != "" && f.column == requestsPerSecond {
+			if s.title == "chart" && f.column == requestsPerSecond {
 				t.Errorf("%s: a rate in a chart where shorter is better", f.label)
 			}
 		}
@@ -50,18 +50,11 @@ func TestPageMovesLossesAndTiesToTheirOwnSection(t *testing.T) {
 	}
 }
 
-func TestPageStartsWithAllKubernetesFigures(t *testing.T) {
-	page := render(results{Reference: "etcd", Samples: []sample{
-		{Row: lonePut, Server: rusdName, Rate: 2000},
-		{Row: lonePut, Server: "etcd", Rate: 1000},
-		{Row: largeCluster, Server: rusdName, Written: 40 * 1000.0 / 1024, Switches: 3},
-		{Row: largeCluster, Server: "etcd", Written: 20 * 1000.0 / 1024, Switches: 9},
-	}})[pageFile]
-	first := strings.Split(page, "\n## ")[1]
-	for _, want := range []string{"Kubernetes workload\n", "| 40 KiB | 20 KiB |", "| 3 | 9 |"} {
-		if !strings.Contains(first, want) {
-			t.Errorf("%q is not in:\n%s", want, first)
-		}
+func TestPageLeadsWithTenFigures(t *testing.T) {
+	page := render(loadResults(step.Get(os.Getwd()) + "/../../docs"))[pageFile]
+	lead, _, _ := strings.Cut(page, "\n## ")
+	if figures := strings.Count(lead, "\n| ") - 1; figures != 10 {
+		t.Errorf("%d figures in:\n%s", figures, lead)
 	}
 }
 
@@ -69,7 +62,7 @@ func TestReportUpdatesDocsOnlyAfterAnUnfilteredRun(t *testing.T) {
 	samples := []sample{{Row: lonePut, Server: rusdName, Rate: 2}, {Row: lonePut, Server: "etcd", Rate: 1}}
 	for want, runs := range map[bool][]options{
 		true:  {{}, {full: true}},
-		false: {{quick: true}, {only: "put"}, {beside: "old"}, {against: noCheckpoints}},
+		false: {{quick: true}, {only: "put"}, {beside: "old"}, {against: noCheckpoints}, {full: true, page: t.TempDir()}},
 	} {
 		for _, o := range runs {
 			o.root = t.TempDir()
@@ -81,17 +74,10 @@ func TestReportUpdatesDocsOnlyAfterAnUnfilteredRun(t *testing.T) {
 	}
 }
 
-func TestPageShowsTheLowerBoundAndDelayedReads(t *testing.T) {
-	page := render(results{Reference: "etcd", Samples: []sample{
-		{Row: largeCluster, Server: rusdName, Device: 30 * 1000.0 / 1024},
-		{Row: largeCluster, Server: "etcd", Device: 20 * 1000.0 / 1024},
-		{Row: lowerBoundName(defaultNodes), Server: rusdName, CPU: 0.2, Switches: 12},
-		{Row: readsLine, Of: distantCluster, Server: rusdName, P99: 65},
-		{Row: readsLine, Of: distantCluster, Server: "etcd", P99: 130},
-	}})[pageFile]
-	for _, want := range []string{"device per call | 30 KiB | 20 KiB |", "0.2 ms of CPU time and 12 context switches", "read p99 | 65 ms | 130 ms |"} {
-		if !strings.Contains(page, want) {
-			t.Errorf("%q is not in:\n%s", want, page)
-		}
+func TestReadmeHasTheHeadlineOfTheDataFile(t *testing.T) {
+	root := step.Get(os.Getwd()) + "/../../"
+	want := loadResults(root + "docs").readmeHeadline()
+	if want == "" || !strings.Contains(string(step.Get(os.ReadFile(root+"README.md"))), want) {
+		t.Errorf("README.md lacks %q: run make bench ARGS=--render", want)
 	}
 }

@@ -76,7 +76,7 @@ func makeCommand(args []string) string {
 	if len(args) == 0 {
 		return "make bench"
 	}
-	placeholders := map[string]string{"binary": "PROGRAM", "beside": "PROGRAM", "out": "FILE"}
+	placeholders := map[string]string{"binary": "PROGRAM", "beside": "PROGRAM", "out": "FILE", "page": "DIRECTORY"}
 	plain := regexp.MustCompile(`^[\w.,:=/+-]+$`)
 	// The argument passes through the user's double quotes, make, and the single quotes of the recipe's shell.
 	escaper := strings.NewReplacer(`$`, `\$\$`, `\`, `\\`, `"`, `\"`, `'`, `'\\''`)

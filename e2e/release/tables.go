@@ -2,10 +2,9 @@ package main
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
-	"regexp"
 
+	"rusd/e2e/markdown"
 	"rusd/e2e/step"
 )
 
@@ -17,19 +16,9 @@ func publish(root string, r *record, all []check) {
 	if pending := r.pending(all); len(pending) > 0 {
 		step.Failf("not published, since these have not passed: %v", pending)
 	}
-	replaceBlock(filepath.Join(root, "README.md"), "tiers", suiteTable(r, all))
-	replaceBlock(filepath.Join(root, "docs", "testing.md"), "release", checkTable(r, all))
+	markdown.ReplaceBlock(filepath.Join(root, "README.md"), "tiers", suiteTable(r, all))
+	markdown.ReplaceBlock(filepath.Join(root, "docs", "testing.md"), "release", checkTable(r, all))
 	r.write(filepath.Join(root, "docs", "release.json"))
-}
-
-// replaceBlock replaces the lines between <!-- NAME:begin … --> and <!-- NAME:end -->.
-func replaceBlock(path, name, text string) {
-	page := string(step.Get(os.ReadFile(path)))
-	found := regexp.MustCompile(`(?s)<!-- ` + name + `:begin.*?-->\n(.*?)<!-- ` + name + `:end -->`).FindStringSubmatchIndex(page)
-	if found == nil {
-		step.Failf("%s has no block %q", path, name)
-	}
-	step.Must(os.WriteFile(path, []byte(page[:found[2]]+text+page[found[3]:]), 0o644))
 }
 
 func suiteTable(r *record, all []check) string {
