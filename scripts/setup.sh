@@ -48,7 +48,7 @@ fi
 if [[ $verb == lint || $verb == verify || $verb == chart ]]; then
   python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
 fi
-if [[ $verb == versus ]]; then
+if [[ $verb == versus || $verb == random-ops ]]; then
   want unshare util-linux
   want ip iproute2
   want nft nftables
@@ -59,6 +59,10 @@ if [[ $verb == kubelet ]]; then
   want mke2fs e2fsprogs
   want ip iproute2
   want openssl openssl
+fi
+if [[ $verb == installs || $verb == operations ]]; then
+  want debootstrap debootstrap
+  want systemd-nspawn systemd-container
 fi
 if [[ $verb == power-cut ]]; then
   want mkfs.ext4 e2fsprogs

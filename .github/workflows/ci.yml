@@ -52,47 +52,14 @@ jobs:
 
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    name: nightly, ${{ matrix.name }}
+    name: nightly, part ${{ matrix.part }}
     runs-on: ubuntu-latest
-    timeout-minutes: 300
+    timeout-minutes: 350
     strategy:
       fail-fast: false
       matrix:
-        include:
-          - name: etcd 3.5 suite
-            run: scripts/etcd-e2e-compat.sh --tier 6
-          - name: etcd 3.6 suite
-            run: scripts/etcd-e2e-compat.sh --suite 3.6
-          - name: etcd 3.7 suite
-            run: scripts/etcd-e2e-compat.sh --suite 3.7
-          - name: fault tests
-            run: |
-              make kill
-              make chaos
-              make swap-test
-              make e2e-run NAME=heal
-              make sim SEEDS=2000
-              make sim SEED=3000000 SEEDS=2000
-              make fuzz SECONDS=60
-              as_root scripts/setup.sh versus SEEDS=50
-              as_root make random-ops SEEDS=200
-              as_root scripts/setup.sh power-cut
-          - name: deployment tests
-            run: |
-              cargo build --profile quick --locked
-              scripts/etcd-e2e-compat.sh --build-only
-              as_root make deploy-test
-          - name: packages
-            run: |
-              rustup component add llvm-tools
-              sudo apt-get update && sudo apt-get install -y debootstrap systemd-container
-              scripts/setup.sh packages
-              as_root make installs operations
-          - name: minimum Rust version
-            run: |
-              version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-              rustup toolchain install "$version" --profile minimal
-              cargo "+$version" check --locked --workspace --all-targets
+        # A job may run for six hours, so each takes a part of the checks.
+        part: [1, 2, 3, 4, 5, 6]
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
@@ -101,9 +68,17 @@ jobs:
           cache-dependency-path: e2e/go.sum
       - name: Rust
         run: |
-          rustup toolchain install 1.95 --profile minimal
+          rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt,llvm-tools
           rustup default 1.95
-      - name: ${{ matrix.name }}
-        run: |
-          as_root() { sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" "$@"; }
-          ${{ matrix.run }}
+      - name: Release check
+        run: >-
+          sudo --preserve-env env "PATH=$PATH" "HOME=$HOME"
+          make release-check ARGS="--part ${{ matrix.part }}/${{ strategy.job-total }}"
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: release-check-${{ matrix.part }}
+          path: |
+            e2e/out/release/*/*.json
+            e2e/out/release/*/*.log
+          if-no-files-found: ignore

@@ -3,6 +3,8 @@ package main
 import (
 	"fmt"
 	"slices"
+
+	"rusd/e2e/step"
 )
 
 // check is one step of a release check.
@@ -53,15 +55,35 @@ cargo "+$version" check --locked --workspace --all-targets`},
 	{name: "simulation", script: "for first in 1 1000000 2000000 3000000; do make sim SEED=$first SEEDS=2000; done"},
 	{name: "fuzzing", script: "make fuzz SECONDS=60"},
 	{name: "versus-etcd", script: "scripts/setup.sh versus SEEDS=50"},
-	{name: "random-operations", script: `make random-ops SEEDS=200 ARGS="--jobs 8"`},
+	{name: "random-operations", script: `scripts/setup.sh random-ops SEEDS=200 ARGS="--jobs 8"`},
 	{name: "power-cuts", script: "scripts/setup.sh power-cut"},
 	{name: "memory-limit", script: "make e2e-run NAME=memory"},
 	{name: "kubernetes", script: "make kubernetes kubernetes-storage"},
 	{name: "client-libraries", script: "make clients"},
 	{name: "deployments", script: "make deploy-test"},
-	{name: "installs", script: "make installs"},
-	{name: "manual", script: "make operations"},
+	{name: "installs", script: "scripts/setup.sh installs"},
+	{name: "manual", script: "scripts/setup.sh operations"},
 	{name: "chart", script: `scripts/setup.sh chart
 scripts/setup.sh kubelet PROGRAM="$PROGRAM"`},
 	{name: "readme", script: "packages/test/bare.py"},
+	{name: "benchmarks", script: `scripts/bench.sh --full --rounds 3 --seconds 30 --kills 5 --page "$OUT" \
+  --binary "$PROGRAM" --commit "$(git rev-parse --short HEAD)" --build "make packages"`},
 })
+
+// partOf returns the first check, which builds, and the part "N/M" of the others. A suite stays with its baseline.
+func partOf(all []check, part string) []check {
+	var number, count int
+	if _, err := fmt.Sscanf(part+"\n", "%d/%d\n", &number, &count); err != nil || number < 1 || number > count {
+		step.Failf("--part %q: want N/M, with N from 1 to M", part)
+	}
+	selected, owner := []check{all[0]}, 0
+	for _, c := range all[1:] {
+		if c.suite == "" {
+			owner = owner%count + 1
+		}
+		if owner == number {
+			selected = append(selected, c)
+		}
+	}
+	return selected
+}

@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"regexp"
@@ -27,6 +28,7 @@ func main() {
 func run() {
 	root := flag.String("root", ".", "the repository")
 	only := flag.String("only", "", "run only the build and the checks whose names match this regular expression")
+	part := flag.String("part", "1/1", "N/M: run only the build and the Nth of M parts of the checks, to share them among machines")
 	list := flag.Bool("list", false, "print the checks with their commands, and stop")
 	publishes := flag.Bool("publish", false, "once all checks have passed, write the result into README.md and docs")
 	lastRelease := flag.String("last-release", "", "an etcd 3.4.45 binary, without which the mixed-version tests of the 3.5 suite skip")
@@ -38,7 +40,7 @@ func run() {
 	if !slices.ContainsFunc(checks, func(c check) bool { return wanted.MatchString(c.name) }) {
 		step.Failf("no check matches %q; see --list", *only)
 	}
-	selected := slices.DeleteFunc(slices.Clone(checks), func(c check) bool { return c != buildCheck && !wanted.MatchString(c.name) })
+	selected := slices.DeleteFunc(partOf(checks, *part), func(c check) bool { return c != buildCheck && !wanted.MatchString(c.name) })
 	if *list {
 		for _, c := range selected {
 			fmt.Printf("%s\n    %s\n", c.name, strings.ReplaceAll(c.script, "\n", "\n    "))
@@ -62,5 +64,7 @@ func run() {
 	}
 	if *publishes {
 		publish(r.root, &r.record, checks)
+		output, err := exec.Command(filepath.Join(r.root, "scripts", "bench.sh"), "--render", "--page", r.out).CombinedOutput()
+		step.Mustf(err, "publishing the benchmarks: %s", output)
 	}
 }

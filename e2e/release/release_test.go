@@ -106,3 +106,26 @@ func TestPublishWritesBothTables(t *testing.T) {
 		}
 	}
 }
+
+func TestPartsHaveEveryCheckOnce(t *testing.T) {
+	runs := map[string]int{}
+	for _, part := range []string{"1/3", "2/3", "3/3"} {
+		selected := partOf(checks, part)
+		for i, c := range selected[1:] {
+			runs[c.name]++
+			if c.suite != "" && selected[i].name != "baseline-"+c.suite {
+				t.Errorf("part %s has %s without its baseline", part, c.name)
+			}
+		}
+	}
+	for _, c := range checks[1:] {
+		if runs[c.name] != 1 {
+			t.Errorf("%s runs %d times", c.name, runs[c.name])
+		}
+	}
+	for _, part := range []string{"", "0/3", "4/3", "1/0", "1/3x"} {
+		if step.Try(func() { partOf(checks, part) }) == nil {
+			t.Errorf("%q was accepted", part)
+		}
+	}
+}

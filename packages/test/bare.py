@@ -21,6 +21,7 @@ TRUST = "".join(
     f"export {name}=/etc/ssl/here.crt; " for name in ("SSL_CERT_FILE", "CURL_CA_BUNDLE", "CARGO_HTTP_CAINFO")
 )
 HEALTH = r"exec 3<>/dev/tcp/127.0.0.1/2379 && printf 'GET /health HTTP/1.0\r\n\r\n' >&3 && cat <&3"
+PUT = """curl -s -d '{"key":"aw==","value":"dg=="}' localhost:2379/v3/kv/put"""
 HOURS = 2 * 3600
 
 
@@ -37,6 +38,7 @@ def serves(machine: Machine, start: str) -> None:
         machine.wait("member", lambda: '"health":"true"' in machine.run(f"({HEALTH}) 2>/dev/null || true"), HOURS)
     finally:
         print(machine.run("grep -v ' Compiling \\| Downloaded ' log | head -20"), flush=True)
+    assert '"revision":"2"' in machine.run(PUT)
 
 
 def run(machine: Machine) -> None:
@@ -55,7 +57,9 @@ def test(machine: Machine) -> None:
 def install(machine: Machine) -> None:
     """Both ways to install with cargo, on a machine that has it by then."""
     machine.run(f"{TRUST}cd rusd; scripts/setup.sh help", seconds=HOURS)
-    machine.run(f"{TRUST}cd rusd; {command(r'cargo install --locked --path [.]')} >../log 2>&1", seconds=HOURS)
+    # One target directory, so that the dependencies are compiled once.
+    for way in (command(r"cargo install --locked --path [.]"), "cargo install --locked --force --git file://$PWD"):
+        machine.run(f"{TRUST}cd rusd; CARGO_TARGET_DIR=~/target {way} >../log 2>&1", seconds=HOURS)
     serves(machine, "~/.cargo/bin/rusd")
 
 
