@@ -41,14 +41,23 @@ impl Block {
     /// Appends as many bytes as fit, and says how many.
     pub fn fill(&mut self, bytes: &[u8]) -> usize {
         let taken = bytes.len().min(self.left());
-        let to = self.len + taken;
-        let room = match &mut self.room {
-            Room::Allocated(room) => &mut room[..],
-            Room::Mapped(room) => &mut room[..],
-        };
-        room[self.len..to].copy_from_slice(&bytes[..taken]);
-        self.len = to;
+        let from = self.len;
+        self.len += taken;
+        self.filled_mut()[from..].copy_from_slice(&bytes[..taken]);
         taken
+    }
+
+    /// The bytes that were appended.
+    pub fn filled_mut(&mut self) -> &mut [u8] {
+        match &mut self.room {
+            Room::Allocated(room) => &mut room[..self.len],
+            Room::Mapped(room) => &mut room[..self.len],
+        }
+    }
+
+    /// Keeps at most the first `len` bytes.
+    pub fn truncate(&mut self, len: usize) {
+        self.len = self.len.min(len);
     }
 
     /// What is in it.

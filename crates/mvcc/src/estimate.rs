@@ -48,18 +48,18 @@ pub enum RangeDelivery {
 }
 
 /// The sum of the largest `count` row sizes. It bounds a response whose rows are not known yet.
-struct LargestRows {
+pub(super) struct LargestRows {
     count: usize,
     sizes: BinaryHeap<Reverse<u64>>,
-    bytes: u64,
+    pub(super) bytes: u64,
 }
 
 impl LargestRows {
-    fn new(count: usize) -> LargestRows {
+    pub(super) fn new(count: usize) -> LargestRows {
         LargestRows { count, sizes: BinaryHeap::new(), bytes: 0 }
     }
 
-    fn add(&mut self, bytes: u64) {
+    pub(super) fn add(&mut self, bytes: u64) {
         self.bytes += bytes;
         if self.count != usize::MAX {
             self.sizes.push(Reverse(bytes));

@@ -31,6 +31,7 @@ mod store;
 #[cfg(test)]
 mod testing;
 pub mod unverified;
+mod value_sort;
 mod version_chain;
 mod versions;
 pub mod watch;

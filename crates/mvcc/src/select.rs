@@ -4,8 +4,9 @@ use crate::backend::BackendError;
 use crate::contents::Contents;
 use crate::fetch::changed;
 use crate::index::Keys;
-use crate::rank::{Criteria, Ranking, candidates_max};
-use crate::row::{Change, Row, key_only};
+use crate::rank::{Criteria, Ranking};
+use crate::row::{Change, key_only};
+use crate::value_sort::ValueSorter;
 use crate::versions::Versions;
 use bytes::Bytes;
 use rusd_base::error::Error;
@@ -197,13 +198,24 @@ impl Contents {
             let rows = self.rows(&*self.backend, &versions.take_all(), len, fresh)?;
             return Ok(response(rows, more));
         }
+        let plan = Plan::of(request);
+        let sorter = matches!(plan.method, Method::ByValue)
+            .then(|| ValueSorter::new(&versions, order(request) == SortOrder::Descend, plan.limit));
         let batches = std::iter::from_fn(|| {
             let batch = versions.take(READ_AT_A_TIME, READ_BYTES_MAX);
             (!batch.is_empty()).then(|| self.rows(&*self.backend, &batch, len, fresh))
         });
-        let plan = Plan::of(request);
-        if let Method::ByValue = plan.method {
-            let (rows, more) = sorted_by_value(batches, request, plan.limit)?;
+        if let Some(mut sorter) = sorter {
+            let (min, max) = (request.min_create_revision, request.max_create_revision);
+            for batch in batches {
+                for row in batch? {
+                    sorter.push(&row, |created| within(created, min, max))?;
+                }
+            }
+            let (mut rows, more) = sorter.finish();
+            if request.keys_only {
+                rows = rows.into_iter().map(|row| key_only(&row)).collect::<Result<_, _>>()?;
+            }
             return Ok(response(rows, more));
         }
         let row_max = if plan.drops_values { KEY_BYTES_USUAL } else { u32::MAX };
@@ -285,40 +297,4 @@ pub fn header(revision: i64) -> rpc::ResponseHeader {
 
 pub(super) fn within(revision: i64, min: i64, max: i64) -> bool {
     (min == 0 || revision >= min) && (max == 0 || revision <= max)
-}
-
-/// Returns the first `limit` rows in the order of their values, and whether there are more. Holds
-/// one batch and [`candidates_max`] rows at a time. Equal values stay in key order.
-fn sorted_by_value(
-    batches: impl Iterator<Item = Result<Vec<Bytes>, BackendError>>,
-    request: &rpc::RangeRequest,
-    limit: usize,
-) -> Result<(Vec<Bytes>, bool), BackendError> {
-    let is_descending = order(request) == SortOrder::Descend;
-    let prune = |rows: &mut Vec<(Bytes, Bytes)>| {
-        rows.sort_by(|(a, _), (b, _)| if is_descending { b.cmp(a) } else { a.cmp(b) });
-        rows.truncate(limit);
-    };
-    let (min, max) = (request.min_create_revision, request.max_create_revision);
-    let (mut candidates, mut matches) = (Vec::new(), 0);
-    for batch in batches {
-        for row in batch? {
-            // The engine's row may be part of a page, which would stay with it.
-            let row = Bytes::copy_from_slice(&row);
-            let Row { create_revision, value, .. } = Row::parse(&row)?;
-            if within(create_revision, min, max) {
-                candidates.push((row.slice_ref(value), row.clone()));
-                matches += 1;
-            }
-            if candidates.len() >= candidates_max(limit) {
-                prune(&mut candidates);
-            }
-        }
-    }
-    prune(&mut candidates);
-    let rows = candidates.into_iter().map(|(_, row)| match request.keys_only {
-        true => key_only(&row),
-        false => Ok(row),
-    });
-    Ok((rows.collect::<Result<_, _>>()?, matches > limit))
 }

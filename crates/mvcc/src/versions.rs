@@ -73,6 +73,16 @@ impl Versions {
         }
     }
 
+    /// The length of each row, in bytes.
+    pub(super) fn row_lengths(&self) -> impl Iterator<Item = u64> {
+        let packed = self.blocks.iter().flat_map(|block| {
+            let mut rest = &block.packed[block.read..];
+            // Each follows the two parts of its revision.
+            std::iter::from_fn(move || take_varint(&mut rest)).skip(2).step_by(3)
+        });
+        self.plain.iter().map(|version| version.bytes.into()).chain(packed)
+    }
+
     /// Takes out all.
     pub(super) fn take_all(&mut self) -> Vec<KeyVersion> {
         if self.blocks.is_empty() {

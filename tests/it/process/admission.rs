@@ -369,6 +369,27 @@ async fn sorted_ranges_of_a_prefix_larger_than_the_memory_are_served() {
 }
 
 #[tokio::test]
+async fn memory_of_a_list_sorted_by_value_returns_to_the_kernel() {
+    let member = filled(0, &[]).await;
+    for batch in 0..100 {
+        let puts = (0..100).map(|number| {
+            let (key, value) = (key(100 * batch + number).into(), vec![0; 5_200].into());
+            Op::RequestPut(rpc::PutRequest { key, value, ..Default::default() })
+        });
+        member.kv().txn(txn(puts)).await.unwrap();
+    }
+    // This fills the read cache.
+    Download::begin(&member, Protocol::Grpc, &list()).await.assert_complete(52 * MB).await;
+    let before = member.anonymous_memory_mib();
+    let sorted = rpc::RangeRequest { sort_target: 4, sort_order: 2, ..all() };
+    let call = Call { grpc: ("/etcdserverpb.KV/Range", sorted.encode_to_vec()), ..list() };
+    Download::begin(&member, Protocol::Grpc, &call).await.assert_complete(52 * MB).await;
+    all_memory_is_released(&member).await;
+    let after = member.anonymous_memory_mib();
+    assert!(after < before + 25, "from {before} to {after} MiB");
+}
+
+#[tokio::test]
 async fn compare_covers_a_prefix_larger_than_the_memory() {
     use rpc::compare::{CompareResult, TargetUnion};
     let member = filled(2 * KEYS, &[]).await;

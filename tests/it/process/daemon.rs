@@ -344,9 +344,18 @@ impl Member {
 
     /// The most resident memory that the process has had.
     pub fn peak_memory_mib(&self) -> u64 {
+        self.status_mib("VmHWM:")
+    }
+
+    /// The resident memory that no file backs.
+    pub fn anonymous_memory_mib(&self) -> u64 {
+        self.status_mib("RssAnon:")
+    }
+
+    fn status_mib(&self, field: &str) -> u64 {
         let path = format!("/proc/{}/status", self.process.as_ref().expect("runs").id());
         let status = std::fs::read_to_string(path).unwrap();
-        let kib = status.split("VmHWM:").nth(1).unwrap().split_whitespace().next().unwrap();
+        let kib = status.split(field).nth(1).unwrap().split_whitespace().next().unwrap();
         kib.parse::<u64>().unwrap() / 1024
     }
 
