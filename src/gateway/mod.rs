@@ -250,7 +250,8 @@ impl Gateway {
         let announced = body.size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok());
         let bytes =
             announced.unwrap_or(self.services.message_bytes_max()).min(self.value_bytes_max());
-        let mut upload = Upload::new(self.services.admission(), self.peer.as_ref(), 2 * bytes);
+        let (admission, peer) = (self.services.admission(), self.peer.as_ref());
+        let mut upload = Upload::new(admission, peer, body.size_hint().lower(), 2 * bytes);
         let message = self.requests(route, body).only(&mut upload).await?.unwrap_or(frames::EMPTY);
         upload.complete(message.len()).await?;
         Ok((message, upload))

@@ -47,9 +47,10 @@ impl Api {
         let peer = request.extensions().get::<PeerInfo>().cloned();
         let flow = Flow::new(None, peer.as_ref(), key);
         // The text and its values are in memory together.
-        let bytes =
-            request.body().size_hint().exact().unwrap_or(u64::MAX).min(FORM_BYTES_MAX as u64);
-        let mut upload = Upload::new(&self.admission, peer.as_ref(), 2 * bytes as usize);
+        let announced = request.body().size_hint();
+        let bytes = announced.exact().unwrap_or(u64::MAX).min(FORM_BYTES_MAX as u64);
+        let mut upload =
+            Upload::new(&self.admission, peer.as_ref(), announced.lower(), 2 * bytes as usize);
         if let Err(error) = form::receive(&mut request, &mut upload).await {
             return rejection(error);
         }

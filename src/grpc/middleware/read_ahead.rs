@@ -45,7 +45,7 @@ impl<B: Body<Data = Bytes> + Unpin> ReadAheadBody<B> {
             return Ok(None);
         }
         let memory_bytes = if is_compressed { message_bytes_max } else { length };
-        let mut upload = Upload::new(admission, peer, memory_bytes);
+        let mut upload = Upload::new(admission, peer, length as u64, memory_bytes);
         Box::pin(self.read_message(&mut upload, PREFIX_BYTES + length, is_compressed)).await?;
         Ok(Some(upload))
     }
@@ -59,7 +59,7 @@ impl<B: Body<Data = Bytes> + Unpin> ReadAheadBody<B> {
         let mut data = BytesMut::from(&std::mem::take(&mut self.data)[..]);
         while data.len() < end {
             let Some(chunk) = upload.read(data.len(), self.next_chunk()).await? else { break };
-            if data.len() > UNADMITTED_BYTES {
+            if upload.is_admitted() {
                 data.reserve(end - data.len());
             }
             data.extend_from_slice(&chunk);

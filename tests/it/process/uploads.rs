@@ -157,6 +157,22 @@ async fn uploads_that_wait_hold_up_no_small_call_on_their_connection() {
 }
 
 #[tokio::test]
+async fn uploads_that_wait_hold_about_a_quarter_of_the_memory_limit() {
+    let (member, put) = (single_with(&["--memory-limit=256Mi"], "").await, grpc(VALUE_BYTES));
+    let connections = join_all((0..20).map(|_| connect(&member))).await;
+    let before = member.anonymous_memory_mib();
+    let connections = connections.into_iter().cycle().take(700);
+    let mut uploads = JoinSet::from_iter(connections.map(|it| send(it, put.clone(), stalls)));
+    let mut grown = 0;
+    while uploads.len() > 100 {
+        assert!(!uploads.join_next().await.unwrap().unwrap());
+        grown = grown.max(member.anonymous_memory_mib().saturating_sub(before));
+    }
+    // The admitted ones, the calls' own state and the allocator's rounding come on top.
+    assert!(grown < 90, "{grown} MiB");
+}
+
+#[tokio::test]
 async fn upload_of_a_slow_and_steady_sender_keeps_its_place() {
     let (member, put) = (member().await, grpc(VALUE_BYTES));
     let connection = connect(&member).await;
