@@ -16,6 +16,8 @@ var timedTests = []*regexp.Regexp{
 	// A fixed number of calls within a time limit.
 	regexp.MustCompile(`^TestCtlV3AuthCertCNWithWithConcurrentOperation$`),
 	regexp.MustCompile(`^TestEtcdHealthyWithTinySnapshotCatchupEntries$`),
+	// Its case "corrupt" has 20 s for four starts of a member and eleven of etcdctl, which each take a second on busy CPUs.
+	regexp.MustCompile(`^TestHTTPLivezReadyzHandler$`),
 }
 
 // splitTimed returns the tests that may share the machine, and those that need it for themselves.
