@@ -61,3 +61,7 @@ groups:
       - alert: EtcdLearnerLeftBehind
         expr: etcd_server_is_learner{job="etcd"} == 1
         for: 1h
+      - alert: EtcdMemberCannotJoin
+        # The reason may change while it waits. A large store takes long to catch up.
+        expr: max without (reason) (rusd_self_join_waiting{job="etcd", reason!="catching-up"}) == 1
+        for: 10m

@@ -5,6 +5,7 @@ use super::load::{Load, assert_all_there, read};
 use super::membership::once_healthy;
 use super::snapshot::snapshot;
 use rusd::pb::etcdserverpb as rpc;
+use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use tonic::{Code, Request};
@@ -213,6 +214,27 @@ async fn self_join_does_not_take_a_partly_deleted_directory_for_empty() {
         std::fs::remove_dir_all(member.data_dir().join("member").join(deleted)).unwrap();
         member.fails(error).await;
     }
+}
+
+#[tokio::test]
+async fn self_join_tells_systemd_why_it_waits_and_is_ready_only_when_it_serves() {
+    let mut all = seeds(3);
+    let path = all[2].data_dir().with_extension("notify");
+    let manager = UnixDatagram::bind(&path).unwrap();
+    manager.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    let mut messages = (0..30).map(|_| {
+        let mut message = [0; 1024];
+        let length = manager.recv(&mut message).unwrap();
+        String::from_utf8_lossy(&message[..length]).into_owned()
+    });
+    all[2].set("NOTIFY_SOCKET", path.to_str().unwrap());
+    all[2].start("");
+    let silent = &all[0].name;
+    let status = messages.find(|it| it.contains(silent) || it.contains("READY=1")).unwrap();
+    assert!(status.starts_with("STATUS="), "{status}");
+    all[..2].iter_mut().for_each(|member| member.start(""));
+    assert!(messages.any(|it| it.contains("READY=1")));
+    all[2].put("key", "value").await.unwrap();
 }
 
 #[tokio::test]
