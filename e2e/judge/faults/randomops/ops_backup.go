@@ -172,6 +172,7 @@ func executeRestore(c *cluster, before *model, op operation) {
 	}
 	c.startAll()
 	c.startWriters()
+	c.decideVersionAfterRestore()
 	for _, node := range c.nodesOf(c.model.readers()) {
 		if len(c.read(node, &pb.RangeRequest{Key: []byte(afterBackupKey)}).Kvs) > 0 {
 			fail(checkLostWrite, "%s was restored and has a key that was written after the snapshot", node.Name)

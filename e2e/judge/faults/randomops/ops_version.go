@@ -9,6 +9,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"rusd/e2e/harness"
 )
 
 // upgradeMember restarts a member as the next version. The cluster version follows the last member.
@@ -76,6 +78,30 @@ func (c *cluster) requestDowngrade(action pb.DowngradeRequest_DowngradeAction, t
 
 func isDowngradeInProgress(err error) bool {
 	return hasCause(err, rpctypes.ErrDowngradeInProcess)
+}
+
+// decideVersionAfterRestore lets a 3.5 member lead, if the cluster was restored in the middle of an upgrade. etcd 3.5 reads
+// the cluster version from the v2 store, which a restore empties. A 3.6 leader has it in its database, and never proposes it.
+func (c *cluster) decideVersionAfterRestore() {
+	if c.model.allSameVersion() {
+		return
+	}
+	for _, i := range c.model.indexes(func(m *memberModel) bool { return isVoter(m) && m.version == oldestVersion }) {
+		node := c.members[i].node
+		c.await(checkOperation, func() error {
+			if strings.Contains(node.Page("/version"), `"etcdcluster":"3`) {
+				return nil
+			}
+			status, err := call[*pb.StatusResponse](node, &pb.StatusRequest{})
+			if err != nil {
+				return err
+			}
+			if leader, err := harness.FindLeader(c.nodesOf(c.model.readers())); err == nil {
+				call[*pb.MoveLeaderResponse](leader, &pb.MoveLeaderRequest{TargetID: status.Header.MemberId})
+			}
+			return fmt.Errorf("%s has no cluster version", node.Name)
+		})
+	}
 }
 
 // awaitVersion waits until every member reports this cluster version, and this storage version if it reports one.
