@@ -82,6 +82,11 @@ writes=(--val-size=256 --key-space-size=100000)
 
 log "first build, 1 of 3"
 build learning -Cprofile-generate
+# Cargo links that program again whenever a source file, a flag or the compiler has changed.
+if [[ $target/rusd -nt $built && $target/rusd -nt ${BASH_SOURCE[0]} ]]; then
+  log "$target/rusd is up to date"
+  exit 0
+fi
 export LLVM_PROFILE_FILE=$work/profile/%m.profraw
 (cd "$root/e2e" && go build -o "$work/benchmark" go.etcd.io/etcd/v3/tools/benchmark)
 
@@ -128,5 +133,6 @@ done
 
 log "second build, 3 of 3"
 build learned "-Cprofile-use=$target/profile -Cllvm-args=-pgo-warn-missing-function=false"
-cp "$built" "$target/rusd"
+cp "$built" "$target/rusd.new"
+mv "$target/rusd.new" "$target/rusd"
 log "built $target/rusd"
