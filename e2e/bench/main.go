@@ -28,11 +28,13 @@ type options struct {
 	root, binary, against, beside, out, only string
 	rounds, keys, kills, nodes, seconds      int
 	quick, list, goals, full, render, built  bool
-	merge                                    bool
+	merge, onlyHeadlines, skipHeadlines      bool
 	// commit and build label the results.
 	commit, build string
 	// page is a directory for the page and its data file, instead of docs.
 	page string
+	// mergePage is a directory that an earlier run with --page has written.
+	mergePage string
 }
 
 func main() {
@@ -67,6 +69,9 @@ func parse() (o options) {
 	flag.StringVar(&o.out, "out", "", "file for the table of all figures (default: e2e/out/benchmarks.md)")
 	flag.StringVar(&o.page, "page", "", "write the page and its data file to this directory instead of docs, and check no goals; with --render, publish them from there")
 	flag.BoolVar(&o.full, "full", false, "the rows of docs/"+resultsFile+", against etcd "+goalsEtcd+"; as root")
+	flag.BoolVar(&o.onlyHeadlines, "only-headlines", false, "with --full, only the rows of the ten figures that lead the page")
+	flag.BoolVar(&o.skipHeadlines, "skip-headlines", false, "with --full, all rows but those")
+	flag.StringVar(&o.mergePage, "merge-page", "", "replace rows in docs/benchmarks.md by those that --page wrote to this directory, without measuring")
 	flag.BoolVar(&o.merge, "merge", false, "replace only the rows of --run or --goals in docs/benchmarks.md, labelled with their commit and build; by default against etcd "+goalsEtcd)
 	flag.StringVar(&o.commit, "commit", "", "the commit that the server was built from, for the page (default without --binary: the one checked out)")
 	flag.StringVar(&o.build, "build", "", "the command that built the server of --binary, for the page, such as 'make release'")
@@ -83,6 +88,9 @@ func parse() (o options) {
 	flag.Parse()
 	if flag.NArg() > 0 || o.rounds < 1 || o.keys < 0 || o.kills < 0 || o.nodes < 10 || o.seconds < 0 || o.root == "" {
 		step.Failf("bad arguments, see scripts/bench.sh --help")
+	}
+	if o.onlyHeadlines && o.skipHeadlines || (o.onlyHeadlines || o.skipHeadlines) && !o.full {
+		step.Failf("--only-headlines and --skip-headlines need --full, and exclude each other")
 	}
 	if o.goals {
 		o.against, o.only = goalsEtcd, cmp.Or(o.only, ".")
@@ -118,7 +126,22 @@ func (o options) checkMerge() {
 	}
 }
 
+// isPartial reports whether the run leaves rows out, so that it must not replace the page.
+func (o options) isPartial() bool { return o.only != "" || o.onlyHeadlines || o.skipHeadlines }
+
+// fullHas reports whether --full measures the named row.
+func (o options) fullHas(row string) bool {
+	if slices.ContainsFunc(headlines, func(f selection) bool { return f.row == row }) {
+		return !o.skipHeadlines
+	}
+	return isOnPage(row) && !o.onlyHeadlines
+}
+
 func bench(o options) {
+	if o.mergePage != "" {
+		publishInRepository(o.root, loadResults(filepath.Join(o.root, "docs")).merge(loadResults(o.mergePage)))
+		return
+	}
 	if o.render {
 		publishInRepository(o.root, loadResults(cmp.Or(o.page, filepath.Join(o.root, "docs"))))
 		return
@@ -127,7 +150,7 @@ func bench(o options) {
 	rows := slices.DeleteFunc(rowsOf(o), func(r row) bool {
 		wanted := !r.asked || o.only != "" || o.list
 		if o.full {
-			wanted = isOnPage(r.name)
+			wanted = o.fullHas(r.name)
 		}
 		return !only.MatchString(r.name) || !wanted || r.total+r.preload == 0 || o.goals && r.goals == nil
 	})
@@ -214,7 +237,7 @@ func report(o options, reference string, samples []sample) {
 	switch run := describeRun(o, reference, samples); {
 	case o.merge:
 		publishInRepository(o.root, loadResults(filepath.Join(o.root, "docs")).merge(run))
-	case o.page != "" || o.quick || o.only != "" || o.beside != "" || o.against == noCheckpoints:
+	case o.page != "" || o.quick || o.isPartial() || o.beside != "" || o.against == noCheckpoints:
 		publish(cmp.Or(o.page, filepath.Join(work, "page")), run)
 	default:
 		publishInRepository(o.root, run)

@@ -46,6 +46,10 @@ func (r results) merge(later results) results {
 		}
 	}
 	r.Samples, r.Merged = append(retained, later.Samples...), append(runs, added)
+	// A first run without rows gives way to the next, or the page would still name its commit.
+	if !slices.ContainsFunc(r.Samples, func(s sample) bool { return r.runIndex(s.rowName()) == 0 }) {
+		r.runInfo, r.Merged, r.Provenance = r.Merged[0].runInfo, r.Merged[1:], ""
+	}
 	return r
 }
 

@@ -46,6 +46,35 @@ func TestMergeOfAllRowsIsOneRun(t *testing.T) {
 	}
 }
 
+func TestMergeForgetsARunWithoutRows(t *testing.T) {
+	merged := resultsAt("aaa", 1, lonePut, manyPuts).merge(resultsAt("bbb", 2, lonePut)).merge(resultsAt("ccc", 3, manyPuts))
+	page := render(merged)[pageFile]
+	if strings.Contains(page, "aaa") || !strings.Contains(page, "1 client | 2 ms | 9 ms | Run 1: `bbb`") {
+		t.Errorf("got:\n%s", page)
+	}
+}
+
+func TestMergePageKeepsTheOtherRows(t *testing.T) {
+	o := options{root: t.TempDir(), mergePage: t.TempDir()}
+	docs := filepath.Join(o.root, "docs")
+	publish(docs, resultsAt("aaa", 1, lonePut, manyPuts))
+	publish(o.mergePage, resultsAt("bbb", 2, manyPuts))
+	bench(o)
+	bench(o)
+	if r := loadResults(docs); !strings.HasPrefix(r.runLabel(lonePut), "Run 1: `aaa`") || !strings.HasPrefix(r.runLabel(manyPuts), "Run 2: `bbb`") {
+		t.Errorf("got %+v", r)
+	}
+}
+
+func TestHeadlinesAndTheRestAreTheWholePage(t *testing.T) {
+	for _, r := range rowsOf(options{nodes: defaultNodes}) {
+		leads, follows := options{onlyHeadlines: true}.fullHas(r.name), options{skipHeadlines: true}.fullHas(r.name)
+		if leads && follows || (leads || follows) != isOnPage(r.name) {
+			t.Errorf("%s: among the headlines %t, among the rest %t", r.name, leads, follows)
+		}
+	}
+}
+
 func TestMergeRejectsAnotherReference(t *testing.T) {
 	if step.Try(func() { resultsAt("aaa", 1, lonePut).merge(results{Reference: "etcd 3.5"}) }) == nil {
 		t.Error("it was merged")
