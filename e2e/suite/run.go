@@ -67,6 +67,9 @@ func runAll(going context.Context, o options, s *suite, names []string) ([]resul
 		step.Must(os.MkdirAll(filepath.Dir(filepath.Join(logs, o.suite.name(pkg, "x"))), 0o755))
 	}
 	shared, timed := splitTimed(names)
+	if o.jobs > 1 {
+		longestFirst(shared, readLedger(o).seconds)
+	}
 	results := runBatch(going, o, s, shared)
 	if len(timed) > 0 && going.Err() == nil {
 		fmt.Println("the tests that measure time, one at a time:")

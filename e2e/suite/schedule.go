@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"path"
 	"regexp"
 	"slices"
@@ -18,6 +19,11 @@ var timedTests = []*regexp.Regexp{
 	regexp.MustCompile(`^TestEtcdHealthyWithTinySnapshotCatchupEntries$`),
 	// Its case "corrupt" has 20 s for four starts of a member and eleven of etcdctl, which each take a second on busy CPUs.
 	regexp.MustCompile(`^TestHTTPLivezReadyzHandler$`),
+}
+
+// longestFirst orders tests by their seconds in the ledger, so that no long one runs alone at the end of a parallel run.
+func longestFirst(names []string, seconds map[string]float64) {
+	slices.SortStableFunc(names, func(a, b string) int { return cmp.Compare(seconds[b], seconds[a]) })
 }
 
 // splitTimed returns the tests that may share the machine, and those that need it for themselves.
