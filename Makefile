@@ -22,7 +22,8 @@ RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc))))
 export RUST_TEST_THREADS
 
 .DEFAULT_GOAL := help
-.PHONY: help build release packages installs operations chart kubelet check test test-ignored unit it sim e2e diff deploy-test \
+.PHONY: help build release packages installs operations chart kubelet readme-test minimum-rust \
+	check test test-ignored unit it sim e2e diff deploy-test \
 	kill mixed chaos swap-test random-ops versus power-cut e2e-run e2e-short clients patroni kubernetes kubernetes-storage \
 	incidents inspection-test bench fuzz cluster run fmt lint fix release-check verify clean ci field door judge judges
 
@@ -51,6 +52,12 @@ kubelet: ## The Helm chart and the kubeadm page on a real kubelet in QEMU: NAME=
 	$(if $(PROGRAM),,cargo build --locked --profile quick)
 	PYTHONPATH=packages:packages/test python3 -m kubelet $(NAME) \
 		--program "$(or $(PROGRAM),$${CARGO_TARGET_DIR:-target}/quick/rusd)"
+
+readme-test: ## The README's commands and cargo install on a Debian that has only git: NAME=run, test or install, as root
+	packages/test/bare.py $(NAME)
+
+minimum-rust: ## Type-check everything with the oldest Rust that Cargo.toml allows
+	scripts/minimum-rust.sh
 
 check: ## Type-check everything, tests included
 	cargo check --locked --workspace --all-targets

@@ -24,8 +24,7 @@ for case in "$@"; do
   [ -f "$case" ] || { echo "field.sh: there is no case ${case%.sh}" >&2; exit 2; }
   version=$(sed -n 's/^# etcd: //p' "$case") real=$etcd
   if [ -n "$version" ]; then
-    real=$(find "$root/e2e/bin" -maxdepth 1 -name "etcd-$version.*" | sort -V | tail -n 1)
-    [ -n "$real" ] || { echo "field.sh: there is no etcd $version in e2e/bin (make judge NAME=upgrade makes it)" >&2; exit 2; }
+    real=$(cd "$root/e2e" && go run ./buildetcd "$root/e2e/bin" "$version") || exit 2
   fi
   of_etcd=$(on "" "$real" "$case") of_rusd=$(on "$version" "$rusd" "$case")
   if [ "$of_etcd" = "$of_rusd" ]; then

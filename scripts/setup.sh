@@ -45,7 +45,7 @@ if [[ $verb == packages || $verb == kubelet ]]; then
   want python3 python3
   [[ -e /usr/share/zoneinfo/Asia/Tokyo ]] || packages+=(tzdata)
 fi
-if [[ $verb == lint || $verb == verify || $verb == chart ]]; then
+if [[ $verb == lint || $verb == verify || $verb == chart || $verb == clients ]]; then
   python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
 fi
 if [[ $verb == versus || $verb == random-ops ]]; then
@@ -63,6 +63,22 @@ fi
 if [[ $verb == installs || $verb == operations ]]; then
   want debootstrap debootstrap
   want systemd-nspawn systemd-container
+  want ip iproute2
+fi
+if [[ $verb == readme-test ]]; then
+  want python3 python3
+  want debootstrap debootstrap
+  want slirp4netns slirp4netns
+fi
+if [[ $verb == clients ]]; then
+  want ip iproute2
+  want npm npm
+  want javac default-jdk-headless
+  want mvn maven
+fi
+if [[ $verb == release-check ]]; then
+  want git git
+  want ip iproute2
 fi
 if [[ $verb == power-cut ]]; then
   want mkfs.ext4 e2fsprogs
