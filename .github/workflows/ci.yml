@@ -70,10 +70,15 @@ jobs:
         run: |
           rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt,llvm-tools
           rustup default 1.95
+      - name: etcd 3.4, for the mixed-version tests of the 3.5 suite
+        run: |
+          curl -fsSL https://github.com/etcd-io/etcd/releases/download/v3.4.45/etcd-v3.4.45-linux-amd64.tar.gz |
+            tar -xz -C "$RUNNER_TEMP" --strip-components 1
       - name: Release check
         run: >-
           sudo --preserve-env env "PATH=$PATH" "HOME=$HOME"
-          make release-check ARGS="--part ${{ matrix.part }}/${{ strategy.job-total }}"
+          scripts/setup.sh release-check
+          ARGS="--part ${{ matrix.part }}/${{ strategy.job-total }} --last-release $RUNNER_TEMP/etcd"
       - uses: actions/upload-artifact@v4
         if: always()
         with:

@@ -10,10 +10,13 @@ import (
 // check is one step of a release check.
 type check struct {
 	name string
-	// script runs in bash, in the repository. $PROGRAM is the packaged server, and $OUT the directory for results.
+	// script runs in bash, in the repository. $PROGRAM is the packaged server, $COMMIT its commit, and $OUT the directory
+	// for results.
 	script string
 	// suite is the version of etcd whose suite the script runs on rusd, with its report in $OUT/NAME.json.
 	suite string
+	// benchmarks is set if the script leaves a benchmark page in $OUT/NAME.
+	benchmarks bool
 }
 
 // buildCheck makes the packages, and takes $PROGRAM out of the tar archive. All other checks wait for it.
@@ -24,17 +27,25 @@ chmod +x "$PROGRAM"
 "$PROGRAM" --version
 scripts/etcd-e2e-compat.sh --build-only`}
 
-// suiteJobs is how many tests of etcd's suites run at once.
-const suiteJobs = 4
+// suiteJobs is how many tests of etcd's suites run at once. They mostly wait, so that two cores can serve them.
+const suiteJobs = 8
+
+func baselineName(minor string) string { return "baseline-" + minor }
 
 // suiteChecks run a suite on etcd, which may fail tests, and then require the rest of rusd.
 func suiteChecks(minor string) []check {
 	run := fmt.Sprintf("scripts/etcd-e2e-compat.sh --suite %s --jobs %d", minor, suiteJobs)
-	onEtcd := fmt.Sprintf(`"$OUT/baseline-%s.json"`, minor)
+	onEtcd := fmt.Sprintf(`"$OUT/%s.json"`, baselineName(minor))
 	return []check{
-		{name: "baseline-" + minor, script: fmt.Sprintf("rm -f %[2]s\n%[1]s --against etcd --report %[2]s || (($? == 1))\ntest -s %[2]s", run, onEtcd)},
+		{name: baselineName(minor), script: fmt.Sprintf("%[1]s --against etcd --report %[2]s || (($? == 1))\ntest -s %[2]s", run, onEtcd)},
 		{name: "suite-" + minor, suite: minor, script: fmt.Sprintf(`%s --binary "$PROGRAM" --baseline %s --report "$OUT/suite-%s.json"`, run, onEtcd, minor)},
 	}
+}
+
+// benchmarkCheck measures some cases of the benchmark page beside etcd.
+func benchmarkCheck(name, options string) check {
+	return check{name: name, benchmarks: true, script: fmt.Sprintf(`scripts/bench.sh --full %s --seconds 30 --kills 5 --page "$OUT/%s" \
+  --binary "$PROGRAM" --commit "${COMMIT:0:10}" --build "make packages"`, options, name)}
 }
 
 // checks are in the order in which they run. The scripts and make targets find $PROGRAM in $RUSD_BIN or $RUSD. Those that
@@ -42,9 +53,7 @@ func suiteChecks(minor string) []check {
 var checks = slices.Concat([]check{
 	buildCheck,
 	{name: "lint-and-test", script: "scripts/setup.sh verify\nmake test-ignored"},
-	{name: "minimum-rust", script: `version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-rustup toolchain install "$version" --profile minimal
-cargo "+$version" check --locked --workspace --all-targets`},
+	{name: "minimum-rust", script: "make minimum-rust"},
 	{name: "old-formats", script: `RUSD_IT_BINARY=$PROGRAM make it RUN=formats::
 "$PROGRAM" history show --from testdata/history-1 --at latest 2>&1 | grep "revision 4"`},
 }, suiteChecks("3.5"), suiteChecks("3.6"), suiteChecks("3.7"), []check{
@@ -59,15 +68,15 @@ cargo "+$version" check --locked --workspace --all-targets`},
 	{name: "power-cuts", script: "scripts/setup.sh power-cut"},
 	{name: "memory-limit", script: "make e2e-run NAME=memory"},
 	{name: "kubernetes", script: "make kubernetes kubernetes-storage"},
-	{name: "client-libraries", script: "make clients"},
+	{name: "client-libraries", script: "scripts/setup.sh clients"},
 	{name: "deployments", script: "make deploy-test"},
 	{name: "installs", script: "scripts/setup.sh installs"},
 	{name: "manual", script: "scripts/setup.sh operations"},
 	{name: "chart", script: `scripts/setup.sh chart
 scripts/setup.sh kubelet PROGRAM="$PROGRAM"`},
-	{name: "readme", script: "packages/test/bare.py"},
-	{name: "benchmarks", script: `scripts/bench.sh --full --rounds 3 --seconds 30 --kills 5 --page "$OUT" \
-  --binary "$PROGRAM" --commit "$(git rev-parse --short HEAD)" --build "make packages"`},
+	{name: "readme", script: "scripts/setup.sh readme-test"},
+	benchmarkCheck("benchmarks", "--only-headlines --rounds 3"),
+	benchmarkCheck("other-benchmarks", "--skip-headlines --rounds 1"),
 })
 
 // partOf returns the first check, which builds, and the part "N/M" of the others. A suite stays with its baseline.

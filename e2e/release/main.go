@@ -7,7 +7,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"regexp"
@@ -31,6 +30,8 @@ func run() {
 	part := flag.String("part", "1/1", "N/M: run only the build and the Nth of M parts of the checks, to share them among machines")
 	list := flag.Bool("list", false, "print the checks with their commands, and stop")
 	publishes := flag.Bool("publish", false, "once all checks have passed, write the result into README.md and docs")
+	partial := flag.Bool("publish-partial", false, "like --publish, also if checks have failed or not run; the tables say which")
+	continues := flag.Bool("continue", false, "go on from the result in "+publishedRecord+", also on another machine")
 	lastRelease := flag.String("last-release", "", "an etcd 3.4.45 binary, without which the mixed-version tests of the 3.5 suite skip")
 	flag.Parse()
 	if flag.NArg() > 0 {
@@ -56,15 +57,21 @@ func run() {
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer cancel()
-	r := newRunner(step.Get(filepath.Abs(*root)))
+	var r *runner
+	if repository := step.Get(filepath.Abs(*root)); *continues {
+		r = continuingRunner(repository, checks)
+	} else {
+		r = newRunner(repository)
+	}
 	r.runAll(ctx, selected)
 	fmt.Printf("%d of %d checks have passed: %s\n", len(checks)-len(r.record.pending(checks)), len(checks), r.recordPath())
+	if *partial {
+		r.publish(checks)
+	}
 	if pending := r.record.pending(selected); len(pending) > 0 {
 		step.Failf("run it again to go on with: %s", strings.Join(pending, ", "))
 	}
 	if *publishes {
-		publish(r.root, &r.record, checks)
-		output, err := exec.Command(filepath.Join(r.root, "scripts", "bench.sh"), "--render", "--page", r.out).CombinedOutput()
-		step.Mustf(err, "publishing the benchmarks: %s", output)
+		r.publishComplete(checks)
 	}
 }

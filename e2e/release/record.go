@@ -10,7 +10,7 @@ import (
 // record is the result file. It is rewritten after each check, so a run that was stopped goes on from it.
 type record struct {
 	Commit string `json:"commit"`
-	// ProgramSHA256 identifies the packaged server.
+	// ProgramSHA256 and Cores describe the packaged server and the machine of the latest run.
 	ProgramSHA256 string             `json:"program_sha256"`
 	Cores         int                `json:"cores"`
 	Checks        map[string]outcome `json:"checks"`
@@ -21,8 +21,12 @@ type outcome struct {
 	Passed  bool `json:"passed"`
 	Seconds int  `json:"seconds"`
 	// Failures counts all failed runs on this commit, so that repeating a check hides nothing.
-	Failures int          `json:"failures,omitempty"`
-	Suite    *suiteReport `json:"suite,omitempty"`
+	Failures int `json:"failures,omitempty"`
+	// ProgramSHA256 and Cores are those of this run. They can differ between checks after --continue, since a
+	// profile-guided build is not reproducible.
+	ProgramSHA256 string       `json:"program_sha256"`
+	Cores         int          `json:"cores"`
+	Suite         *suiteReport `json:"suite,omitempty"`
 }
 
 // suiteReport is a part of the report of e2e/suite. Its counts are of the tests that etcd passes.
@@ -54,6 +58,26 @@ func (r *record) pending(all []check) (names []string) {
 		}
 	}
 	return names
+}
+
+// adopt takes from a published record of the same commit the outcomes of the checks that have not passed here. It leaves
+// out the build and the baselines of suites that have yet to pass, since later checks need their files.
+func (r *record) adopt(published record, all []check) {
+	needed := map[string]bool{all[0].name: true}
+	for _, c := range all {
+		if c.suite != "" && !published.Checks[c.name].Passed {
+			needed[baselineName(c.suite)] = true
+		}
+	}
+	for name, theirs := range published.Checks {
+		kept := r.Checks[name]
+		failures := max(kept.Failures, theirs.Failures)
+		if !kept.Passed && !needed[name] && theirs.Failures >= kept.Failures {
+			kept = theirs
+		}
+		kept.Failures = failures
+		r.Checks[name] = kept
+	}
 }
 
 func readJSON(path string, into any) {

@@ -51,7 +51,7 @@ func TestRunResumesAndRemembersFailures(t *testing.T) {
 	root, ctx := repository(t), context.Background()
 	all := []check{build, {name: "flaky", script: `test -e "$OUT/later"`}, {name: "later", script: `mkdir "$OUT/later"`}}
 	r := play(t, ctx, root, all, "flaky")
-	if step.Try(func() { publish(root, &r.record, all) }) == nil {
+	if step.Try(func() { r.publishComplete(all) }) == nil {
 		t.Error("an incomplete result was published")
 	}
 	r = play(t, ctx, root, all)
@@ -98,11 +98,65 @@ func TestPublishWritesBothTables(t *testing.T) {
 	root := repository(t)
 	all := []check{build, {name: "suite", suite: "3.5", script: "echo '" + report + `' >"$OUT/suite.json"`}}
 	r := play(t, context.Background(), root, all)
-	publish(root, &r.record, all)
+	r.publishComplete(all)
 	pages := shell(t, root, "cat README.md docs/testing.md docs/release.json")
-	for _, want := range []string{"| **3.5.17** | 6 | 5 | 5 |\n| Tier 1: smoke | 3 | 2 | 2 |\n<!-- tiers:end", "| `suite` |", r.record.Commit} {
+	for _, want := range []string{"| **3.5.17** | 6 | 5 | 5 |\n| Tier 1: smoke | 3 | 2 | 2 |\n\nAll 2 checks", "| `suite` | passed |", r.record.Commit} {
 		if !strings.Contains(pages, want) {
 			t.Errorf("the pages lack %q", want)
+		}
+	}
+}
+
+func requirePages(t *testing.T, root string, wanted ...string) {
+	t.Helper()
+	pages := shell(t, root, "cat README.md docs/testing.md")
+	for _, want := range wanted {
+		if !strings.Contains(pages, want) {
+			t.Errorf("the pages lack %q", want)
+		}
+	}
+}
+
+func TestPartialResultShowsWhatFailedAndWhatDidNotRun(t *testing.T) {
+	const report = `{"versions": {"suite": "3.6.17"}, "passed": 4, "failed": 1}`
+	root := repository(t)
+	all := []check{build, {name: "old", suite: "3.6", script: "echo '" + report + `' >"$OUT/old.json"; false`}, {name: "new", suite: "3.7"}}
+	play(t, context.Background(), root, all[:2], "old").publish(all)
+	requirePages(t, root, "| **3.6.17** | 5 | 5 | 4 |\n| **3.7** | | | not run |", "1 of the 3 checks of", "| `old` | **failed** |",
+		"Not run on that commit: `new`.")
+}
+
+func TestContinueOnAnotherMachineRunsOnlyWhatIsMissing(t *testing.T) {
+	ctx, first, second := context.Background(), repository(t), t.TempDir()
+	all := []check{
+		{name: "build", script: `echo "$PWD" >"$PROGRAM"`},
+		{name: "done", script: `touch "$OUT/done"`},
+		{name: baselineName("3.7"), script: `touch "$OUT/baseline"`},
+		{name: "suite", suite: "3.7", script: `test -e "$OUT/baseline"; test "$PWD" = ` + second + `; echo {} >"$OUT/suite.json"`},
+	}
+	began := play(t, ctx, first, all, "suite")
+	began.publish(all)
+	shell(t, first, commitAll+" && git clone -q . "+second)
+
+	r := continuingRunner(second, all)
+	r.runAll(ctx, all)
+	if _, err := os.Stat(filepath.Join(r.out, "done")); err == nil {
+		t.Error("a check that had passed ran again")
+	}
+	if pending := continuingRunner(second, all).record.pending(all); len(pending) > 0 {
+		t.Errorf("after a stop, %v would run again", pending)
+	}
+	r.publishComplete(all)
+	requirePages(t, second, "All 4 checks have passed on `"+began.head[:10], "ran on 2 builds", "| `suite` | passed | 0 | 1 |")
+}
+
+func TestContinueRejectsOtherChanges(t *testing.T) {
+	for _, change := range []string{"touch main.rs", "touch docs/operations.md", "git mv .gitignore docs/benchmarks.md; rm -r e2e"} {
+		root, all := repository(t), []check{build}
+		play(t, context.Background(), root, all).publish(all)
+		shell(t, root, change+" && "+commitAll)
+		if err := step.Try(func() { continuingRunner(root, all) }); err == nil || !strings.Contains(err.Error(), "have changed") {
+			t.Errorf("after %q: %v", change, err)
 		}
 	}
 }
@@ -113,7 +167,7 @@ func TestPartsHaveEveryCheckOnce(t *testing.T) {
 		selected := partOf(checks, part)
 		for i, c := range selected[1:] {
 			runs[c.name]++
-			if c.suite != "" && selected[i].name != "baseline-"+c.suite {
+			if c.suite != "" && selected[i].name != baselineName(c.suite) {
 				t.Errorf("part %s has %s without its baseline", part, c.name)
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -25,6 +26,8 @@ const (
 // runner runs checks on the commit that is checked out in root.
 type runner struct {
 	root string
+	// head is the commit that is checked out. After --continue it is the record's commit plus its published results.
+	head string
 	// out has the result file, the packaged server and a log for each check.
 	out    string
 	record record
@@ -33,8 +36,30 @@ type runner struct {
 // newRunner goes on from the results of an earlier run on the same commit, if the program that it tested is still there.
 func newRunner(root string) *runner {
 	r := &runner{root: root}
-	commit := r.cleanCommit()
-	r.out = filepath.Join(root, "e2e", "out", "release", commit)
+	r.head = r.cleanCommit()
+	r.open(r.head)
+	return r
+}
+
+// continuingRunner goes on from the published results, which may come from another machine. It fails if anything but
+// those results has changed since the commit that they are of.
+func continuingRunner(root string, all []check) *runner {
+	r := &runner{root: root}
+	r.head = r.cleanCommit()
+	var published record
+	readJSON(filepath.Join(root, publishedRecord), &published)
+	changed := strings.Fields(r.git("diff", "--name-only", "--no-renames", published.Commit, r.head, "--"))
+	if others := slices.DeleteFunc(changed, isPublished); len(others) > 0 {
+		step.Failf("cannot continue the check of %.10s, since these files have changed: %s", published.Commit, strings.Join(others, ", "))
+	}
+	r.open(published.Commit)
+	r.record.adopt(published, all)
+	return r
+}
+
+// open reads this machine's record of a commit, or begins one.
+func (r *runner) open(commit string) {
+	r.out = filepath.Join(r.root, "e2e", "out", "release", commit)
 	step.Must(os.MkdirAll(r.out, 0o755))
 	if _, err := os.Stat(r.recordPath()); err == nil {
 		readJSON(r.recordPath(), &r.record)
@@ -42,7 +67,6 @@ func newRunner(root string) *runner {
 	if r.record.Commit != commit || r.record.ProgramSHA256 != r.programDigest() {
 		r.record = record{Commit: commit, Cores: runtime.NumCPU(), Checks: map[string]outcome{}}
 	}
-	return r
 }
 
 func (r *runner) recordPath() string { return filepath.Join(r.out, "result.json") }
@@ -57,17 +81,18 @@ func (r *runner) programDigest() string {
 	return fmt.Sprintf("%x", sha256.Sum256(program))
 }
 
+func (r *runner) git(args ...string) string {
+	output, err := exec.Command("git", append([]string{"-C", r.root}, args...)...).CombinedOutput()
+	step.Mustf(err, "git %s: %s", args[0], output)
+	return strings.TrimSpace(string(output))
+}
+
 // cleanCommit returns the commit that is checked out, and fails if the files differ from it.
 func (r *runner) cleanCommit() string {
-	git := func(args ...string) string {
-		output, err := exec.Command("git", append([]string{"-C", r.root}, args...)...).CombinedOutput()
-		step.Mustf(err, "git %s: %s", args[0], output)
-		return strings.TrimSpace(string(output))
-	}
-	if changes := git("status", "--porcelain"); changes != "" {
+	if changes := r.git("status", "--porcelain"); changes != "" {
 		step.Failf("a release is one commit, but these files differ from it:\n%s", changes)
 	}
-	return git("rev-parse", "HEAD")
+	return r.git("rev-parse", "HEAD")
 }
 
 // runAll runs the checks that have not passed, until ctx ends. The first builds the program, so only its failure ends the run.
@@ -87,6 +112,8 @@ func (r *runner) runAll(ctx context.Context, all []check) {
 func (r *runner) run(ctx context.Context, c check) {
 	log := step.Get(os.OpenFile(filepath.Join(r.out, c.name+".log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644))
 	defer log.Close()
+	report := filepath.Join(r.out, c.name+".json")
+	step.Must(os.RemoveAll(report))
 	limited, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	command := exec.CommandContext(limited, "bash", "-euxo", "pipefail", "-c", c.script)
@@ -100,21 +127,25 @@ func (r *runner) run(ctx context.Context, c check) {
 		fmt.Println("stopped")
 		return
 	}
-	if r.cleanCommit() != r.record.Commit {
+	if r.cleanCommit() != r.head {
 		step.Failf("another commit was checked out during %s", c.name)
 	}
 
-	result := outcome{Passed: err == nil, Seconds: int(time.Since(began).Seconds()), Failures: r.record.Checks[c.name].Failures}
+	result := outcome{
+		Passed: err == nil, Seconds: int(time.Since(began).Seconds()), Failures: r.record.Checks[c.name].Failures,
+		ProgramSHA256: r.programDigest(), Cores: runtime.NumCPU(),
+	}
 	if err != nil {
 		result.Failures++
 		fmt.Printf("FAILED (%v): %s\n", err, log.Name())
 	} else {
 		fmt.Printf("passed in %d s\n", result.Seconds)
 	}
-	if result.Passed && c.suite != "" {
-		readJSON(filepath.Join(r.out, c.name+".json"), &result.Suite)
+	// The counts of a failed suite are kept too, so that a partial result shows them.
+	if _, missing := os.Stat(report); c.suite != "" && (result.Passed || missing == nil) {
+		readJSON(report, &result.Suite)
 	}
-	r.record.Checks[c.name], r.record.ProgramSHA256 = result, r.programDigest()
+	r.record.Checks[c.name], r.record.ProgramSHA256 = result, result.ProgramSHA256
 	r.record.write(r.recordPath())
 }
 
@@ -128,5 +159,5 @@ func (r *runner) environment() (env []string) {
 			env = append(env, variable)
 		}
 	}
-	return append(env, "OUT="+r.out, "PROGRAM="+r.program(), "RUSD="+r.program(), "RUSD_BIN="+r.program())
+	return append(env, "COMMIT="+r.record.Commit, "OUT="+r.out, "PROGRAM="+r.program(), "RUSD="+r.program(), "RUSD_BIN="+r.program())
 }

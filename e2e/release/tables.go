@@ -2,31 +2,24 @@ package main
 
 import (
 	"fmt"
-	"path/filepath"
-
-	"rusd/e2e/markdown"
-	"rusd/e2e/step"
+	"slices"
+	"strconv"
+	"strings"
 )
 
 // tieredSuite is the suite whose tiers the README shows. Its last tier is all of it.
 const tieredSuite = "3.5"
 
-// publish copies a complete result into docs, and writes the tables of the README and the testing page from it.
-func publish(root string, r *record, all []check) {
-	if pending := r.pending(all); len(pending) > 0 {
-		step.Failf("not published, since these have not passed: %v", pending)
-	}
-	markdown.ReplaceBlock(filepath.Join(root, "README.md"), "tiers", suiteTable(r, all))
-	markdown.ReplaceBlock(filepath.Join(root, "docs", "testing.md"), "release", checkTable(r, all))
-	r.write(filepath.Join(root, "docs", "release.json"))
-}
-
+// suiteTable is the README's part of the result.
 func suiteTable(r *record, all []check) string {
-	text := fmt.Sprintf("etcd's end-to-end suites on the packaged build of `%.10s`, by [`make release-check`](docs/testing.md#releases) "+
-		"on %d cores:\n\n| Suite | Tests | etcd passes | rusd passes of those |\n|---|--:|--:|--:|\n", r.Commit, r.Cores)
+	text := fmt.Sprintf("etcd's own end-to-end suites, on the packaged build of `%.10s` and on etcd, with %s cores:\n\n"+
+		"| Suite | Tests | etcd passes | rusd passes of those |\n|---|--:|--:|--:|\n", r.Commit, r.cores())
 	for _, c := range all {
 		suite := r.Checks[c.name].Suite
 		if suite == nil {
+			if c.suite != "" {
+				text += fmt.Sprintf("| **%s** | | | not run |\n", c.suite)
+			}
 			continue
 		}
 		counted := suite.Passed + suite.Failed
@@ -37,14 +30,54 @@ func suiteTable(r *record, all []check) string {
 			}
 		}
 	}
+	return text + fmt.Sprintf("\n%s checks of [`make release-check`](docs/testing.md#releases) have passed on that commit.\n", r.share(all))
+}
+
+// checkTable is the testing page's part of the result.
+func checkTable(r *record, all []check) string {
+	text := fmt.Sprintf("%s checks have passed on `%.10s`, with %s cores. [release.json](release.json) also names the tests that\n"+
+		"etcd fails or skips.", r.share(all), r.Commit, r.cores())
+	if builds := len(r.distinct(func(o outcome) string { return o.ProgramSHA256 })); builds > 1 {
+		text += fmt.Sprintf(" The checks ran on %d builds of that commit.", builds)
+	}
+	text += "\n\n| Check | Result | Seconds | Failed runs |\n|---|---|--:|--:|\n"
+	var notRun []string
+	for _, c := range all {
+		switch o := r.Checks[c.name]; {
+		case o.Passed:
+			text += fmt.Sprintf("| `%s` | passed | %d | %d |\n", c.name, o.Seconds, o.Failures)
+		case o.Failures > 0:
+			text += fmt.Sprintf("| `%s` | **failed** | %d | %d |\n", c.name, o.Seconds, o.Failures)
+		default:
+			notRun = append(notRun, "`"+c.name+"`")
+		}
+	}
+	if len(notRun) > 0 {
+		text += "\nNot run on that commit: " + strings.Join(notRun, ", ") + ".\n"
+	}
 	return text
 }
 
-func checkTable(r *record, all []check) string {
-	text := fmt.Sprintf("All checks have passed on `%.10s`, on %d cores. [release.json](release.json) also names the tests that "+
-		"etcd fails or skips.\n\n| Check | Seconds | Failed runs before |\n|---|--:|--:|\n", r.Commit, r.Cores)
-	for _, c := range all {
-		text += fmt.Sprintf("| `%s` | %d | %d |\n", c.name, r.Checks[c.name].Seconds, r.Checks[c.name].Failures)
+// share says how many of the checks have passed: "All 30" or "12 of the 30".
+func (r *record) share(all []check) string {
+	if pending := len(r.pending(all)); pending > 0 {
+		return fmt.Sprintf("%d of the %d", len(all)-pending, len(all))
 	}
-	return text
+	return fmt.Sprintf("All %d", len(all))
+}
+
+// cores names the sizes of the machines that ran checks: "2" or "2 or 4".
+func (r *record) cores() string {
+	return strings.Join(r.distinct(func(o outcome) string { return strconv.Itoa(o.Cores) }), " or ")
+}
+
+// distinct returns the values of a field in the checks that have run, sorted and each once.
+func (r *record) distinct(field func(outcome) string) (values []string) {
+	for _, o := range r.Checks {
+		if o.ProgramSHA256 != "" {
+			values = append(values, field(o))
+		}
+	}
+	slices.Sort(values)
+	return slices.Compact(values)
 }
