@@ -23,4 +23,4 @@ fi
 found=$(rustc --version)
 echo "$found"
 [[ $found == "rustc $rust_version"[.\ ]* ]] || { echo "minimum-rust.sh: that is not Rust $rust_version" >&2; exit 1; }
-cargo check --locked --workspace --all-targets --target-dir "$work/target"
+cargo check --locked --workspace --all-targets --keep-going --target-dir "$work/target"

@@ -108,9 +108,10 @@ fn the_table_is_what_a_naive_one_is() {
                 1 => {
                     let revoked = table.revoke(LeaseId(id));
                     assert_eq!(revoked.is_ok(), model.leases.remove(&id).is_some());
-                    for (key, _) in model.lease_of.extract_if(.., |_, lease| *lease == id) {
-                        table.hang(&key, 0);
+                    for (key, _) in model.lease_of.iter().filter(|(_, lease)| **lease == id) {
+                        table.hang(key, 0);
                     }
+                    model.lease_of.retain(|_, lease| *lease != id);
                     revoked.ok()
                 }
                 2 => {
