@@ -189,14 +189,23 @@ async fn send_lines(body: Body, to_client: &mut (impl Sink<Message> + Unpin)) ->
         to_client.send(Message::Frame(frame)).await.ok()
     };
     let mut chunks = body.into_data_stream();
+    // Held back until the next chunk, so that a last line without a newline is one frame, as with
+    // etcd. A client cannot use a fragment before its message is complete anyway.
+    let mut unfinished = Bytes::new();
     while let Some(chunk) = chunks.next().await {
         let mut chunk = chunk.ok()?;
+        if chunk.is_empty() {
+            continue;
+        }
+        if !unfinished.is_empty() {
+            send(unfinished, false).await?;
+        }
         while let Some(end) = chunk.iter().position(|byte| *byte == b'\n') {
             send(chunk.split_to(end + 1).slice(..end), true).await?;
         }
-        send(chunk, http_body::Body::is_end_stream(&chunks)).await?;
+        unfinished = chunk;
     }
-    send(Bytes::new(), true).await
+    send(unfinished, true).await
 }
 
 #[cfg(test)]
@@ -214,5 +223,19 @@ mod tests {
         send_lines(Body::from("whole"), &mut server).await.unwrap();
         let texts = client.take(4).map(|message| message.unwrap().to_string());
         assert_eq!(texts.collect::<Vec<_>>().await, ["a", "bc", "de", "whole"]);
+    }
+
+    /// The error that ends a stream is such a line.
+    #[tokio::test]
+    async fn last_line_without_a_newline_is_one_frame() {
+        let (server, mut client) = tokio::io::duplex(1024);
+        let mut server = WebSocketStream::from_raw_socket(server, Role::Server, None).await;
+        let chunks = ["a\n", "end", ""].map(Ok::<_, Infallible>);
+        let body = Body::from_stream(futures_util::stream::iter(chunks));
+        send_lines(body, &mut server).await.unwrap();
+        drop(server);
+        let mut frames = Vec::new();
+        tokio::io::copy(&mut client, &mut frames).await.unwrap();
+        assert_eq!(frames, b"\x81\x01a\x81\x03end");
     }
 }
