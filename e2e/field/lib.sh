@@ -28,9 +28,9 @@ serves() {
 metric() { curl -sk -m 5 "${2:-http://127.0.0.1:2379}/metrics" | grep "^$1 "; }
 # stopped: ends the server as an operator does, and prints the status
 stopped() { kill -TERM "$pid"; wait "$pid"; echo "status $?"; }
-# ended: waits until the server ends by itself, and prints the status and the reason
+# ended [SECONDS]: waits until the server ends by itself, by default for 10 s, and prints the status and the reason
 ended() {
-  for _ in $(seq 100); do
+  for _ in $(seq $((${1:-10} * 10))); do
     kill -0 "$pid" 2>/dev/null || { wait "$pid"; echo "status $?"; reason; return; }
     sleep 0.1
   done

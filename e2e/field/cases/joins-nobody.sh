@@ -2,4 +2,5 @@
 . "$LIB"
 start --name=a --initial-cluster-state=existing --initial-advertise-peer-urls=http://127.0.0.1:2380 \
   --initial-cluster=a=http://127.0.0.1:2380,b=http://127.0.0.1:12380
-ended
+# rusd asks its peers for 15 s, as COMPAT.md says, and must then end as etcd does.
+ended 30
