@@ -198,15 +198,11 @@ def deb_over_etcd_server() -> str:
             *("Type=notify", "User=etcd", "ActiveState=active", "UnitFileState=enabled"),
         )
         expect(machine.run("etcdctl get by; etcdctl put since rusd; etcdctl endpoint status"), "by\netcd\n", "3.5.")
-        before = machine.run("systemctl show etcd -p MainPID")
         machine.run("systemctl kill --signal=KILL etcd")
-        machine.wait(
-            "etcd after SIGKILL",
-            lambda: (
-                machine.run("systemctl is-active etcd || true") == "active\n"
-                and machine.run("systemctl show etcd -p MainPID") != before
-            ),
-        )
+        # One query for both: between two, the killed process could still be active and then be gone.
+        restarted = "systemctl show etcd -p ActiveState -p NRestarts"
+        wanted = {"ActiveState=active", "NRestarts=1"}
+        machine.wait("etcd after SIGKILL", lambda: set(machine.run(restarted).split()) == wanted)
         expect(machine.run("etcdctl get by; etcdctl get since"), "by\netcd\n", "since\nrusd\n")
         machine.run("apt-get purge -qy etcd-server; systemctl restart etcd")
         expect(machine.run("cat /etc/default/etcd"), "ETCD_SNAPSHOT_COUNT=5000")
