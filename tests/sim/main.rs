@@ -240,6 +240,12 @@ fn damaged_stores_are_exchanged_and_cut_logs_refused() {
     assert_happened(&total, "exchanged, cut logs, repairing");
 }
 
+/// In this seed a paused leader repairs its store while its revoke of a lease is uncommitted.
+#[test]
+fn a_leader_that_repairs_its_store_renews_no_lease_that_it_is_revoking() {
+    assert_happened(&play(DAMAGE_FROM + 912, 1, None).unwrap(), "exchanged, expired");
+}
+
 #[test]
 fn a_planted_difference_is_told_within_a_second_and_heals() {
     assert_eq!(play(DAMAGE_FROM, 2, Some(Bug::AppliedOtherwise)).unwrap()["exchanged"], 2);

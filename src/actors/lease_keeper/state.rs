@@ -309,8 +309,7 @@ impl LeaseState {
                 self.release_waiting();
             }
             ToLeaseKeeper::Restored => {
-                // Who gets a snapshot follows; if it leads since, it has not applied its first
-                // entry.
+                // A member that leads, after a snapshot or a repair, is promoted afterwards.
                 self.release_waiting();
                 self.schedule.restart(self.leases.granted());
             }
@@ -462,6 +461,35 @@ mod tests {
         keeper.promote(7);
         assert_eq!(late.try_recv().unwrap(), Err(Error::NotLeader));
         assert_eq!(renew(&mut keeper).try_recv().unwrap(), Ok(10), "alive in the new term");
+    }
+
+    #[test]
+    fn a_revoke_on_its_way_outlasts_a_replaced_store_but_not_its_term() {
+        let world = World::new();
+        world.lead(5);
+        let restored_while_revoking = || {
+            let mut keeper = world.keeper();
+            world.pass(11);
+            assert!(is_revoking(&mut keeper));
+            keeper.receive(ToLeaseKeeper::Restored);
+            keeper
+        };
+
+        let mut keeper = restored_while_revoking();
+        keeper.receive(ToLeaseKeeper::Promoted(5));
+        let mut late = renew(&mut keeper);
+        assert!(late.try_recv().is_err(), "the revoke may still commit");
+        keeper.revoked(LEASE);
+        assert_eq!(late.try_recv().unwrap(), Err(Error::LeaseNotFound));
+
+        let panicked = restored_while_revoking();
+        let mut keeper = world.keeper();
+        keeper.inherit(&panicked);
+        assert!(renew(&mut keeper).try_recv().is_err(), "also after a panic");
+
+        let mut keeper = restored_while_revoking();
+        keeper.receive(ToLeaseKeeper::Promoted(7));
+        assert_eq!(renew(&mut keeper).try_recv().unwrap(), Ok(10));
     }
 
     fn checkpoints(world: &mut World) -> Vec<(i64, i64)> {

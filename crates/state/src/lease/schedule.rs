@@ -117,6 +117,9 @@ pub struct Schedule {
     /// How long after a grant or a checkpoint the next checkpoint is due; none are made without.
     checkpoint_interval: Option<Duration>,
     renewals: Arc<Renewals>,
+    /// The leading schedule that [`Schedule::restart`] has replaced, until the next promotion or
+    /// demotion. It knows what this member has proposed.
+    replaced: Option<Box<Schedule>>,
 }
 
 impl Schedule {
@@ -135,16 +138,20 @@ impl Schedule {
         schedule
     }
 
-    /// Starts again from other leases, as [`Schedule::new`] would.
+    /// Starts again from other leases, as [`Schedule::new`] would. A leader that has repaired its
+    /// store is promoted again in the same term, and then inherits its own proposals.
     pub fn restart(&mut self, leases: impl IntoIterator<Item = Granted>) {
-        let over = self.over;
-        *self = Schedule::new(leases, self.checkpoint_interval, self.renewals.clone());
-        self.over = over;
+        let fresh = Schedule::new(leases, self.checkpoint_interval, self.renewals.clone());
+        let earlier = std::mem::replace(self, fresh);
+        self.over = earlier.over;
+        self.replaced =
+            if earlier.is_leading() { Some(Box::new(earlier)) } else { earlier.replaced };
     }
 
     /// Takes over the revokes and checkpoints that an `earlier` schedule has proposed in the same
     /// term. They may still commit, so a renewal must not pass them.
     pub fn inherit_proposals(&mut self, earlier: &Schedule) {
+        let earlier = earlier.replaced.as_deref().unwrap_or(earlier);
         for (&id, entry) in self.leases.iter_mut().filter(|_| self.leads == earlier.leads) {
             let Some(before) = earlier.leases.get(&id) else { continue };
             entry.has_proposed_checkpoint = before.has_proposed_checkpoint;
@@ -171,6 +178,7 @@ impl Schedule {
         if self.leads == Some(term) || term <= self.over {
             return false;
         }
+        let replaced = self.replaced.take();
         self.demote(self.over);
         self.leads = Some(term);
         let mut ends = Vec::with_capacity(self.leases.len());
@@ -183,6 +191,9 @@ impl Schedule {
             plan_checkpoint(&mut self.checkpoints, self.checkpoint_interval, id, entry, now);
         }
         self.ends = ends.into_iter().collect();
+        if let Some(replaced) = replaced {
+            self.inherit_proposals(&replaced);
+        }
         true
     }
 
@@ -198,6 +209,7 @@ impl Schedule {
     pub fn demote(&mut self, term: u64) {
         self.over = self.over.max(term);
         self.leads = None;
+        self.replaced = None;
         self.predecessor_until = None;
         self.renewals.clear();
         self.ends.clear();
