@@ -12,6 +12,10 @@ struct Lease {
 #[derive(Default)]
 pub struct Leases {
     leases: BTreeMap<i64, Lease>,
+    /// When the first lease of each revoked ID was due to end, in microseconds. A duplicated
+    /// message can grant the ID again. As in etcd, an expiry names only the ID, so that of the
+    /// first lease may then revoke the second.
+    first_ends: BTreeMap<i64, u64>,
     pub expired: usize,
     /// By how much clocks may have jumped ahead while a lease lived.
     jumped: u64,
@@ -35,8 +39,9 @@ impl Leases {
     pub fn revoked(&mut self, id: i64, now: u64, expired: bool) -> Check {
         let Some(lease) = self.leases.remove(&id) else { return Ok(()) };
         self.expired += usize::from(expired);
-        if expired && now + self.jumped < lease.since + lease.ttl {
-            let early = lease.since + lease.ttl - now;
+        let end = *self.first_ends.entry(id).or_insert(lease.since + lease.ttl);
+        if expired && now + self.jumped < end {
+            let early = end - now;
             return Err(format!("lease {id} is revoked {early} µs before its time"));
         }
         Ok(())
@@ -51,4 +56,17 @@ impl Leases {
     pub fn end(&self) -> Check {
         self.leases.keys().next().map_or(Ok(()), |id| Err(format!("leases: {id} never expires")))
     }
+}
+
+#[test]
+fn an_id_that_is_granted_again_may_expire_at_the_end_of_its_first_lease() {
+    let expire_second_at = |now| {
+        let mut leases = Leases::default();
+        leases.granted(1, 3, 0);
+        leases.revoked(1, 1_000_000, false).unwrap();
+        leases.granted(1, 3, 2_000_000);
+        leases.revoked(1, now, true)
+    };
+    assert!(expire_second_at(2_999_999).is_err());
+    assert!(expire_second_at(3_000_000).is_ok());
 }
