@@ -71,7 +71,7 @@ func run() {
 	if pending := r.record.pending(selected); len(pending) > 0 {
 		step.Failf("run it again to go on with: %s", strings.Join(pending, ", "))
 	}
-	if *publishes {
+	if *publishes && !*partial {
 		r.publishComplete(checks)
 	}
 }

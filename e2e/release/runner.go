@@ -33,10 +33,16 @@ type runner struct {
 	record record
 }
 
-// newRunner goes on from the results of an earlier run on the same commit, if the program that it tested is still there.
-func newRunner(root string) *runner {
+// checkedOut returns a runner without a record, and fails if the files differ from the commit that is checked out.
+func checkedOut(root string) *runner {
 	r := &runner{root: root}
 	r.head = r.cleanCommit()
+	return r
+}
+
+// newRunner goes on from the results of an earlier run on the same commit, if the program that it tested is still there.
+func newRunner(root string) *runner {
+	r := checkedOut(root)
 	r.open(r.head)
 	return r
 }
@@ -44,8 +50,7 @@ func newRunner(root string) *runner {
 // continuingRunner goes on from the published results, which may come from another machine. It fails if anything but
 // those results has changed since the commit that they are of.
 func continuingRunner(root string, all []check) *runner {
-	r := &runner{root: root}
-	r.head = r.cleanCommit()
+	r := checkedOut(root)
 	var published record
 	readJSON(filepath.Join(root, publishedRecord), &published)
 	changed := strings.Fields(r.git("diff", "--name-only", "--no-renames", published.Commit, r.head, "--"))
@@ -142,7 +147,7 @@ func (r *runner) run(ctx context.Context, c check) {
 		fmt.Printf("passed in %d s\n", result.Seconds)
 	}
 	// The counts of a failed suite are kept too, so that a partial result shows them.
-	if _, missing := os.Stat(report); c.suite != "" && (result.Passed || missing == nil) {
+	if _, statErr := os.Stat(report); c.suite != "" && (result.Passed || statErr == nil) {
 		readJSON(report, &result.Suite)
 	}
 	r.record.Checks[c.name], r.record.ProgramSHA256 = result, result.ProgramSHA256
