@@ -195,9 +195,15 @@ impl LeaseState {
         }
     }
 
+    /// Whether this member may expire and checkpoint leases. Without a store it refuses renewals,
+    /// so its deadlines mean nothing.
     fn leads(&self) -> bool {
-        let standing = self.raft.state().raft.standing();
-        self.schedule.is_leading() && standing.is_leader && standing.term == self.term
+        let state = self.raft.state();
+        let standing = state.raft.standing();
+        self.schedule.is_leading()
+            && standing.is_leader
+            && standing.term == self.term
+            && state.require_store().is_ok()
     }
 
     fn look(&mut self) {
@@ -490,6 +496,41 @@ mod tests {
         let mut keeper = restored_while_revoking();
         keeper.receive(ToLeaseKeeper::Promoted(7));
         assert_eq!(renew(&mut keeper).try_recv().unwrap(), Ok(10));
+    }
+
+    #[test]
+    fn no_lease_expires_while_the_leader_has_no_store() {
+        let world = World::new();
+        world.lead(5);
+        let mut keeper = world.keeper();
+        world.node.publishers.store.publish_loss(Some("damaged".to_owned()));
+        world.pass(11);
+        keeper.on_timer();
+        keeper.receive(ToLeaseKeeper::Restored);
+        keeper.receive(ToLeaseKeeper::Promoted(5));
+        world.node.publishers.store.publish_loss(None);
+        assert_eq!(renew(&mut keeper).try_recv(), Ok(Ok(10)));
+    }
+
+    #[test]
+    fn an_inherited_revoke_is_not_repeated_within_the_ttl() {
+        let mut world = World::new();
+        world.lead(5);
+        let mut keeper = world.keeper();
+        world.pass(11);
+        assert!(is_revoking(&mut keeper));
+        while world.node.requests.take().is_some() {}
+        // In the new store, the ID may belong to a lease that was granted a moment ago.
+        keeper.receive(ToLeaseKeeper::Restored);
+        keeper.receive(ToLeaseKeeper::Promoted(5));
+        assert_eq!(keeper.schedule.revoking_weight(), 0, "other leases need not wait for it");
+        let repeated_after = (1..=20).find(|_| {
+            world.pass(1);
+            keeper.look();
+            std::iter::from_fn(|| world.node.requests.take())
+                .any(|request| matches!(request, RaftRequest::ProposeAsLeader { .. }))
+        });
+        assert_eq!(repeated_after, Some(14), "the TTL, the extension and the retry interval");
     }
 
     fn checkpoints(world: &mut World) -> Vec<(i64, i64)> {

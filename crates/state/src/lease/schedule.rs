@@ -150,18 +150,22 @@ impl Schedule {
 
     /// Takes over the revokes and checkpoints that an `earlier` schedule has proposed in the same
     /// term. They may still commit, so a renewal must not pass them.
+    ///
+    /// Such a revoke may also have been applied, and its ID granted again. So it is repeated only
+    /// after the lease's new deadline, and does not count against the limit on revokes in flight.
     pub fn inherit_proposals(&mut self, earlier: &Schedule) {
         let earlier = earlier.replaced.as_deref().unwrap_or(earlier);
         for (&id, entry) in self.leases.iter_mut().filter(|_| self.leads == earlier.leads) {
             let Some(before) = earlier.leases.get(&id) else { continue };
             entry.has_proposed_checkpoint = before.has_proposed_checkpoint;
-            let Phase::Revoking(since, weight) = before.phase else { continue };
+            let (Phase::Revoking(..), Phase::Until(end)) = (before.phase, entry.phase) else {
+                continue;
+            };
             if let Some(queued) = entry.queued.take() {
                 self.ends.remove(&(queued, id));
             }
-            entry.phase = Phase::Revoking(since, weight);
-            self.revoking.insert((since, id));
-            self.revoking_weight += weight;
+            entry.phase = Phase::Revoking(end, 0);
+            self.revoking.insert((end, id));
         }
     }
 
