@@ -123,7 +123,7 @@ func TestPartialResultShowsWhatFailedAndWhatDidNotRun(t *testing.T) {
 	all := []check{build, {name: "old", suite: "3.6", script: "echo '" + report + `' >"$OUT/old.json"; false`}, {name: "new", suite: "3.7"}}
 	play(t, context.Background(), root, all[:2], "old").publish(all)
 	requirePages(t, root, "| **3.6.17** | 5 | 5 | 4 |\n| **3.7** | | | not run |", "1 of the 3 checks of", "| `old` | **failed** |",
-		"Not run on that commit: `new`.")
+		"Not run on that commit: `new`.", "Failed: `old`.")
 }
 
 func TestContinueOnAnotherMachineRunsOnlyWhatIsMissing(t *testing.T) {

@@ -30,7 +30,11 @@ func suiteTable(r *record, all []check) string {
 			}
 		}
 	}
-	return text + fmt.Sprintf("\n%s checks of [`make release-check`](docs/testing.md#releases) have passed on that commit.\n", r.share(all))
+	text += fmt.Sprintf("\n%s checks of [`make release-check`](docs/testing.md#releases) have passed on that commit.\n", r.share(all))
+	if failed := slices.DeleteFunc(r.pending(all), func(name string) bool { return r.Checks[name].Failures == 0 }); len(failed) > 0 {
+		text += "Failed: `" + strings.Join(failed, "`, `") + "`.\n"
+	}
+	return text
 }
 
 // checkTable is the testing page's part of the result.
