@@ -27,6 +27,9 @@ chmod +x "$PROGRAM"
 "$PROGRAM" --version
 scripts/etcd-e2e-compat.sh --build-only`}
 
+// lastReleaseVariable passes --last-release to the scripts. It must not begin with ETCD_, since servers would read it.
+const lastReleaseVariable = "LAST_RELEASE"
+
 // suiteJobs is how many tests of etcd's suites run at once. They mostly wait, so that two cores can serve them.
 const suiteJobs = 8
 
@@ -35,6 +38,10 @@ func baselineName(minor string) string { return "baseline-" + minor }
 // suiteChecks run a suite on etcd, which may fail tests, and then require the rest of rusd.
 func suiteChecks(minor string) []check {
 	run := fmt.Sprintf("scripts/etcd-e2e-compat.sh --suite %s --jobs %d", minor, suiteJobs)
+	// The newer suites build their previous release themselves.
+	if minor == "3.5" {
+		run += fmt.Sprintf(` --last-release "${%s:-}"`, lastReleaseVariable)
+	}
 	onEtcd := fmt.Sprintf(`"$OUT/%s.json"`, baselineName(minor))
 	return []check{
 		{name: baselineName(minor), script: fmt.Sprintf("%[1]s --against etcd --report %[2]s || (($? == 1))\ntest -s %[2]s", run, onEtcd)},

@@ -32,7 +32,7 @@ func run() {
 	publishes := flag.Bool("publish", false, "once all checks have passed, write the result into README.md and docs")
 	partial := flag.Bool("publish-partial", false, "like --publish, also if checks have failed or not run; the tables say which")
 	continues := flag.Bool("continue", false, "go on from the result in "+publishedRecord+", also on another machine")
-	lastRelease := flag.String("last-release", "", "an etcd 3.4.45 binary, without which the mixed-version tests of the 3.5 suite skip")
+	lastRelease := flag.String("last-release", os.Getenv("ETCD_LAST_RELEASE"), "an etcd 3.4.45 binary, without which the mixed-version tests of the 3.5 suite skip")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		step.Failf("unexpected argument %q", flag.Arg(0))
@@ -53,7 +53,7 @@ func run() {
 	}
 
 	if *lastRelease != "" {
-		step.Must(os.Setenv("ETCD_LAST_RELEASE", step.Get(filepath.Abs(*lastRelease))))
+		step.Must(os.Setenv(lastReleaseVariable, step.Get(filepath.Abs(*lastRelease))))
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer cancel()

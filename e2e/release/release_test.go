@@ -183,3 +183,23 @@ func TestPartsHaveEveryCheckOnce(t *testing.T) {
 		}
 	}
 }
+
+// Servers read ETCD_* variables as flags, and warn of those that they do not know.
+func TestChecksInheritNoServerVariables(t *testing.T) {
+	t.Setenv("ETCD_LAST_RELEASE", "etcd")
+	play(t, context.Background(), repository(t), []check{build, {name: "clean", script: `test -z "${!ETCD_*}"`}})
+}
+
+func TestOnlyTheOldestSuiteGetsTheLastRelease(t *testing.T) {
+	root := repository(t)
+	shell(t, root, `mkdir scripts && cat >scripts/etcd-e2e-compat.sh <<'END'
+printf '<%s>' "$@"
+echo {} >"${@: -1}"
+END
+chmod +x scripts/* && `+commitAll)
+	t.Setenv(lastReleaseVariable, "/old etcd")
+	r := play(t, context.Background(), root, slices.Concat([]check{build}, suiteChecks("3.5"), suiteChecks("3.6")))
+	if got := shell(t, r.out, `grep -l '<--last-release></old etcd>' *.log`); got != "baseline-3.5.log\nsuite-3.5.log\n" {
+		t.Errorf("it was passed in %q", got)
+	}
+}

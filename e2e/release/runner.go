@@ -155,13 +155,15 @@ func (r *runner) run(ctx context.Context, c check) {
 }
 
 // environment points all scripts at the packaged server. It drops the variables by which the make that started this
-// program would pass its own arguments on, and those that would shorten a check.
+// program would pass its own arguments on, those that would shorten a check, and those that servers read as flags.
 func (r *runner) environment() (env []string) {
 	for _, variable := range os.Environ() {
 		switch name, _, _ := strings.Cut(variable, "="); name {
 		case "MAKEFLAGS", "MFLAGS", "MAKELEVEL", "ARGS", "NAME", "RUN", "SEED", "SEEDS", "BUG":
 		default:
-			env = append(env, variable)
+			if !strings.HasPrefix(name, "ETCD_") {
+				env = append(env, variable)
+			}
 		}
 	}
 	return append(env, "COMMIT="+r.record.Commit, "OUT="+r.out, "PROGRAM="+r.program(), "RUSD="+r.program(), "RUSD_BIN="+r.program())
