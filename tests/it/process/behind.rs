@@ -300,6 +300,8 @@ async fn a_long_log_stays_only_while_a_member_lacks_it() {
     assert_eq!(segments(&members[at]), 7);
     members[behind].run("").await;
     members[at].until("five segments", async || segments(&members[at]) == 5).await;
+    // At the revision of a compaction, HashKV returns that compaction's hash once it is stored.
+    put(&members[at], "after the last compaction").await;
     assert_same(&members[behind], &members[at]).await;
     assert!(!members[behind].log().contains(APPLIED), "it has got entries");
 }
