@@ -65,7 +65,7 @@ check: ## Type-check everything, tests included
 test: ## All Rust tests, then tiers 1 and 2 of etcd's suite against the ledger
 	$(CARGO_TEST) --no-fail-fast
 	if ((EUID == 0)); then $(CARGO_TEST) --test it -- --ignored; fi
-	cd e2e && go test ./...
+	cd e2e && go test -count=1 ./...
 	$(COMPAT) --binary "$(DEBUG_BINARY)" --tier 1 --tier 2 $(ARGS)
 
 test-ignored: ## The Rust tests that need etcd or root, which cargo reports as ignored; as root
@@ -129,7 +129,7 @@ e2e-short: ## The end-to-end tests that take under half a minute each: ARGS=
 clients: ## Client libraries of Python, Node and Java on etcd and on rusd: NAME=python, gateway, v2, node or java, as root
 	e2e/clients/run.sh $(NAME)
 
-patroni: ## PostgreSQL under Patroni on rusd, with kills: ARGS="--api etcd", as root
+patroni: ## PostgreSQL under Patroni on rusd, with kills and faulty disks: ARGS="--api etcd", as root
 	scripts/patroni.sh $(ARGS)
 
 kubernetes: ## API servers of Kubernetes on rusd, with kills: ARGS="--only 1.37"; builds them first, which takes long
