@@ -115,3 +115,21 @@ async fn a_newer_version_is_asked_for_before_it_is_tried() {
     assert!(code == Some(1) && text.contains("over which etcd 3.7.0 to 3.7.3 end"), "{text}");
     assert!(text.starts_with("ok       all members go from 3.5 to 3.6 to 3.7"), "{text}");
 }
+
+#[tokio::test]
+async fn check_finds_nothing_wrong_after_checkpoints_and_an_orderly_stop() {
+    let mut member = single_with(&["--snapshot-count", "50"], "").await;
+    for _ in 0..3 {
+        let index = member.status().await.raft_index;
+        put(&member, 80).await;
+        let has_checkpoint = async || {
+            let reached = member.metric("rusd_checkpoint_index").await.unwrap();
+            reached.parse::<u64>().unwrap() > index
+        };
+        member.until("checkpointed", has_checkpoint).await;
+        put(&member, 10).await;
+        member.stop().await;
+        rusd(["check", member.data_dir().to_str().unwrap()], &[]).expect(0, "verdict: sound");
+        member.run("").await;
+    }
+}

@@ -16,9 +16,9 @@ const PROGRESS_ROWS: u64 = 4_096;
 type Row = (Bytes, Bytes);
 
 /// Compares the rows of a file that the engine's go with, and reports the first of each bucket that
-/// differs. The engine goes on from the file's state, so up to the older of both revisions they
-/// have the same rows, but for what either has compacted; and all the same rows in the other
-/// buckets if they have reached the same entry.
+/// differs. A revision that both have must be the same, and the file must have each of the engine's
+/// up to its own revision, unless that was compacted. The other buckets have the same rows if both
+/// have reached the same entry.
 pub(super) fn compare(
     check: &mut Check<'_>,
     dir: &Path,
@@ -54,6 +54,8 @@ pub(super) fn compare(
                 check.report.progress("rows", at as u64, common as u64);
             }
             match bucket {
+                // A checkpoint drops the tables that it covers, and the engine does not record it.
+                Bucket::Key if !ours => main(key).is_ok(),
                 Bucket::Key => main(key).is_ok_and(|main| main <= compacted || main > common),
                 // A start writes what membership must have left and an older file lacks.
                 _ => ours,
