@@ -416,6 +416,22 @@ impl<A: Archive> Driver<A> {
         log.committed.max(self.leader_commit) > log.persisted
     }
 
+    /// The index of the last entry that is on this member's disk.
+    pub(super) fn persisted_index(&self) -> u64 {
+        self.raw.raft.raft_log.persisted
+    }
+
+    /// The committed entries after `index` that the log still has. Those that the store has not
+    /// applied are in memory, so an `index` at or above the applied one costs no I/O.
+    pub fn committed_after(&self, index: u64) -> Vec<Entry> {
+        let log = &self.raw.raft.raft_log;
+        let (low, high) = ((index + 1).max(log.first_index()), log.committed + 1);
+        if low >= high {
+            return Vec::new();
+        }
+        log.slice(low, high, None, GetEntriesContext::empty(false)).unwrap_or_default()
+    }
+
     /// The voter that a leader's own troubles should make the leader: one that it has heard of
     /// lately, with the longest log.
     pub fn successor(&self) -> Option<MemberId> {

@@ -122,6 +122,8 @@ pub struct RaftNode<A: Archive, W, R> {
     departure: Departure,
     /// Leadership transfers that were begun because the role forbids leading.
     transfers: usize,
+    /// Since when the others have been ahead of this member's disk, without a break.
+    outrun_since: Option<Instant>,
     is_stalled: bool,
     log_loss: Option<LogLoss>,
     backlog: ApplyBacklog,
@@ -185,6 +187,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
             lifecycle: Lifecycle::default(),
             departure: Departure::None,
             transfers: 0,
+            outrun_since: None,
             is_stalled: false,
             log_loss: None,
             backlog: ApplyBacklog::new(apply_backlog::BACKLOG_BYTES_MAX),
@@ -213,7 +216,9 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
     /// Takes an entry to propose. It comes back if too many wait already, or if the store is too
     /// far behind, which has applied everything up to `applied`.
     pub fn propose(&mut self, proposal: Proposal<W>, applied: u64) -> Result<(), Proposal<W>> {
-        if self.standing.committed > applied + limits::APPLY_GAP_MAX
+        // Entries that wait for a slow disk are no backlog of the store.
+        if self.standing.committed.min(self.driver.persisted_index())
+            > applied + limits::APPLY_GAP_MAX
             || self.proposals.len() >= limits::PROPOSALS_PENDING_MAX
         {
             return Err(proposal);
@@ -300,6 +305,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
     ) -> Result<Option<Vec<Deed<W, R>>>, String> {
         let mut deeds = Vec::new();
         self.applied(applied);
+        self.track_lag(now);
         // IMPORTANT: a new commit index or role is published before any message tells a peer of it.
         // Otherwise a follower could answer a client, whose next call finds the leader unaware.
         self.follow_standing(&mut deeds);
@@ -307,7 +313,11 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
             return Ok(Some(deeds));
         }
         self.hand_on_forwarded();
-        if self.batching.may_propose(now, outside.busy_since(), self.standing.is_alone) {
+        // What a stalled follower held back would take effect long after its caller has moved on.
+        let must_forward = self.is_stalled && !self.standing.is_leader;
+        if self.batching.may_propose(now, outside.busy_since(), self.standing.is_alone)
+            || must_forward
+        {
             self.hand_on_change(&mut deeds);
             self.hand_on_proposals(&mut deeds);
         }

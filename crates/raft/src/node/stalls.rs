@@ -14,21 +14,27 @@ pub(super) const TRANSFER_TENTHS: u32 = 7;
 /// A member does so once in this time: each new leader restarts all leases, so where disks take
 /// turns in being slow, leaders should not. A stalled disk is exempt.
 pub(super) const TRANSFER_INTERVAL_MIN: Duration = Duration::from_secs(60);
-/// A disk counts as stalled after the election timeout, and not before this. The member then turns
-/// clients away, which is worse than a slow response for those that know no other member.
+/// A disk counts as stalled after the election timeout, and not before this. The member then fails
+/// its readiness probes.
 pub(super) const STALL_MIN: Duration = Duration::from_secs(2);
 
 impl<A: Archive, W, R> RaftNode<A, W, R> {
+    /// Records since when the others have committed entries that this member's disk lacks.
+    pub(super) fn track_lag(&mut self, now: Instant) {
+        self.outrun_since = self.driver.is_outrun().then(|| self.outrun_since.unwrap_or(now));
+    }
+
     /// Takes note that the current write has taken `elapsed`, which is zero if there is none.
     pub(super) fn check_stall(&mut self, now: Instant, elapsed: Duration) {
-        let is_outrun = self.driver.is_outrun();
-        self.is_stalled = is_outrun && elapsed >= self.election_timeout.max(STALL_MIN);
+        self.track_lag(now);
+        // Otherwise the last disk to return from a pause of all would be charged the whole pause.
+        let elapsed = elapsed.min(now.saturating_duration_since(self.outrun_since.unwrap_or(now)));
+        self.is_stalled = elapsed >= self.election_timeout.max(STALL_MIN);
 
         let term = self.standing.term;
         // A transfer in this term has failed, and is tried again.
         let is_recent = |(of, at)| of < term && now < at + TRANSFER_INTERVAL_MIN;
         if !self.standing.is_leader
-            || !is_outrun
             || elapsed < self.election_timeout * TRANSFER_TENTHS / 10
             || self.handed_over.is_some_and(is_recent)
             || !self.driver.takes_proposals()

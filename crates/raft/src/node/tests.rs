@@ -72,10 +72,14 @@ fn what_is_too_much_comes_back() {
         assert!(node.propose(proposal(id), 1).is_ok());
     }
     assert_eq!(node.propose(proposal(3), 1).err().and_then(|back| back.waiter), Some(3));
-    node.standing.committed = limits::APPLY_GAP_MAX + 2;
-    node.proposals.clear();
-    assert!(node.propose(proposal(4), 1).is_err(), "the store is too far behind");
-    assert!(node.propose(proposal(4), 2).is_ok());
+    node.proposals.truncate(limits::APPLY_GAP_MAX as usize + 2);
+    node.begin();
+    run(&mut node, now, &mut Disk::default());
+    let applied = node.standing.committed - limits::APPLY_GAP_MAX;
+    assert!(node.propose(proposal(4), applied - 1).is_err(), "the store is too far behind");
+    assert!(node.propose(proposal(4), applied).is_ok());
+    node.standing.committed += limits::APPLY_GAP_MAX;
+    assert!(node.propose(proposal(4), applied).is_ok(), "only the disk lacks these");
 }
 
 #[test]
@@ -113,7 +117,10 @@ fn hands_over(stall: Duration, stalled_others: usize, ago: Duration, timeout: u6
         by_hand::run(&mut others[at], &mut theirs);
         theirs.mail.into_iter().for_each(|answer| node.step(answer).unwrap());
     }
-    node.check_stall(now, stall);
+    // The others have committed just now, so no time that the write has taken so far counts.
+    node.check_stall(now, 10 * stall);
+    assert!(node.driver.takes_proposals() && !node.log_health().is_stalled);
+    node.check_stall(now + stall, stall);
     node.follow_lifecycle(Lifecycle::default(), &EVERYONE);
     !node.driver.takes_proposals()
 }
