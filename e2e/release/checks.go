@@ -68,7 +68,7 @@ var checks = slices.Concat([]check{
 	{name: "crashes", script: "make kill swap-test mixed"},
 	{name: "linearizability", script: "make chaos"},
 	{name: "corrupt-stores", script: "env -u RUSD_BIN make e2e-run NAME=heal"},
-	{name: "simulation", script: "for first in 1 1000000 2000000 3000000; do make sim SEED=$first SEEDS=2000; done"},
+	{name: "simulation", script: "for first in 1 1000000 2000000 3000000 4000000; do make sim SEED=$first SEEDS=2000; done"},
 	{name: "fuzzing", script: "make fuzz SECONDS=60"},
 	{name: "versus-etcd", script: "scripts/setup.sh versus SEEDS=50"},
 	{name: "random-operations", script: `scripts/setup.sh random-ops SEEDS=200 ARGS="--jobs 8"`},

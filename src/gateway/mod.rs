@@ -39,14 +39,14 @@ use rusd_base::error::Error;
 use rusd_base::release;
 use rusd_base::threads;
 use rusd_transport::app::PeerInfo;
+use rusd_transport::disconnect::aborted;
 use rusd_transport::http1::{Ended, Signal};
 use rusd_transport::response::{failure, typed};
 use schema::Route;
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// Where the API is, …
 const ROOT: &str = "/v3/";
@@ -120,7 +120,10 @@ impl Gateway {
                 called = self.unary(route, &head.headers, body) => called,
             }
         };
-        called.unwrap_or_else(|status| self.edition.refusal(&status))
+        called.unwrap_or_else(|status| match ends_connection(&self.services, &status) {
+            true => aborted(),
+            false => self.edition.refusal(&status),
+        })
     }
 
     /// What ends a call: its client, who has closed the connection, or this member's stop.
@@ -192,13 +195,15 @@ impl Gateway {
             status = &mut end => return Err(status),
         };
         let (edition, reset) = (self.edition, answers.reset.clone());
-        let mut lines = Lines { answers, route, edition, end, ended: false, _place: place };
-        let first = lines.next().await;
+        let services = self.services.clone();
+        let mut lines =
+            Lines { services, answers, route, edition, end, ended: false, _place: place };
+        let first = lines.next().await.transpose()?;
         let is_untyped = first.is_none() && !edition.types_nothing();
         let status = first.as_ref().map_or(StatusCode::OK, |line| line.status);
         let has_answer = first.is_some() && status == StatusCode::OK;
         let more = stream::unfold(lines, async |mut lines| Some((lines.next().await?, lines)));
-        let all = stream::iter(first).chain(more).map(|line| Ok::<_, Infallible>(line.text));
+        let all = stream::iter(first.map(Ok)).chain(more).map(|line| line.map(|line| line.text));
         let mut response = typed(status, JSON, Body::from_stream(all));
         response.extensions_mut().insert(reset);
         if has_answer {
@@ -317,9 +322,20 @@ async fn call(State(mut gateway): State<Gateway>, request: Request) -> Response<
         None => path,
     };
     if websocket::is_wanted(request.headers()) {
+        if schema::route(&path).is_some_and(|route| gateway.services.is_gone_for(route.method)) {
+            return aborted();
+        }
         return websocket::upgrade(gateway, path, &request);
     }
     gateway.answer(&path, request).await
+}
+
+/// Whether a call has failed because the member is gone. Its connection is then closed in place of
+/// the error: some clients, such as Patroni up to 4.0.5, change their endpoint only for that.
+fn ends_connection(services: &Services, status: &Status) -> bool {
+    // Lock and Election report every error as Unknown.
+    services.is_gone()
+        && (status.code() == Code::Unavailable || status.message() == Error::Unhealthy.text())
 }
 
 /// Whether it says to be one; a form may say to be something else.
@@ -333,6 +349,7 @@ fn is_post(request: &Request<Body>) -> bool {
 
 /// The answers of a stream as lines of JSON, and its place while it lasts.
 struct Lines {
+    services: Services,
     answers: Answers,
     route: &'static Route,
     edition: Edition,
@@ -348,7 +365,8 @@ struct Line {
 }
 
 impl Lines {
-    async fn next(&mut self) -> Option<Line> {
+    /// The next line. An error cuts the response off.
+    async fn next(&mut self) -> Option<Result<Line, Status>> {
         if self.ended {
             return None;
         }
@@ -363,11 +381,16 @@ impl Lines {
             Ok(Some(format!("{{\"result\":{text}}}\n")))
         };
         match line.await {
-            Ok(text) => text.map(|text| Line { text, status: StatusCode::OK }),
+            Ok(text) => text.map(|text| Ok(Line { text, status: StatusCode::OK })),
             Err(status) => {
                 self.ended = true;
+                if ends_connection(&self.services, &status) {
+                    // HTTP/2 discards the lines that it has not written when a stream is reset.
+                    tokio::task::yield_now().await;
+                    return Some(Err(status));
+                }
                 let text = self.edition.last_line(&status);
-                Some(Line { text, status: self.edition.http_status(status.code()) })
+                Some(Ok(Line { text, status: self.edition.http_status(status.code()) }))
             }
         }
     }

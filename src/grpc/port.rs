@@ -1,6 +1,7 @@
 //! A port that has gRPC and web pages, told apart by the content type.
 
 use super::middleware::bodies::ResponseBody;
+use super::services::{Services, health};
 use crate::http::paths::is_grpc;
 use axum::body::Body;
 use http::{Request, Response};
@@ -18,18 +19,25 @@ pub trait Calls: Clone + Send + Sync + 'static {
     fn redirects(&self) -> impl Future<Output = ()> + Send {
         std::future::pending()
     }
+    /// See [`App::is_slow`].
+    fn is_slow(&self) -> bool {
+        false
+    }
     /// See [`App::receive_windows`].
     fn receive_windows(&self) -> ReceiveWindows {
         ReceiveWindows::default()
     }
 }
 
-/// Rejects all calls and steers clients to the other members, while `--self-join` waits.
+/// Rejects all calls but health checks, and steers clients elsewhere, while `--self-join` waits.
 #[derive(Clone)]
 pub(crate) struct RejectCalls;
 
 impl Calls for RejectCalls {
     async fn answer(&self, request: Request<Incoming>) -> Response<ResponseBody> {
+        if request.uri().path().starts_with("/grpc.health.v1.Health/") {
+            return health::serve_while_waiting(request).await.map(ResponseBody::uncounted);
+        }
         super::middleware::reject_while_waiting(request.headers())
     }
 
@@ -62,16 +70,20 @@ impl<C: Calls> App for Port<C> {
         self.calls.redirects()
     }
 
+    fn is_slow(&self) -> bool {
+        self.calls.is_slow()
+    }
+
     fn receive_windows(&self) -> ReceiveWindows {
         self.calls.receive_windows()
     }
 }
 
-/// A port of `--listen-client-http-urls`, whose uploads are bounded as those of a [`Port`] are.
+/// A port of `--listen-client-http-urls`, whose connections are treated as those of a [`Port`].
 #[derive(Clone)]
 pub(crate) struct HttpPort {
     pub pages: axum::Router,
-    pub windows: ReceiveWindows,
+    pub services: Services,
 }
 
 impl App for HttpPort {
@@ -86,6 +98,10 @@ impl App for HttpPort {
     }
 
     fn receive_windows(&self) -> ReceiveWindows {
-        self.windows
+        self.services.receive_windows()
+    }
+
+    fn redirects(&self) -> impl Future<Output = ()> + Send {
+        self.services.redirects()
     }
 }

@@ -54,8 +54,10 @@ impl Renewals {
         let (this, done) = (self.clone(), renewal.clone());
         // Whoever asked first may go away.
         tokio::spawn(async move {
-            if done.await.is_ok() {
-                tokio::time::sleep(RENEWAL_SERVES).await;
+            // From the start of the renewal: later ones must not wait for one that hangs.
+            tokio::select! {
+                Err(_) = done => {}
+                () = tokio::time::sleep(RENEWAL_SERVES) => {}
             }
             this.made.lock().remove(&asked);
         });

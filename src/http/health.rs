@@ -167,7 +167,14 @@ impl Health {
                 if let Some(phase) = self.lifecycle().join_phase() {
                     return Err(phase.description().to_owned());
                 }
-                let read = self.read(false).await.map_err(|error| error.text());
+                // A read at a stalled member would outlast the probe's timeout.
+                let fault = self.node.state().lifecycle.wait_for(|now| now.unready().is_some());
+                let read = tokio::select! {
+                    biased;
+                    () = fault => Err(Error::Unhealthy),
+                    read = self.read(false) => read,
+                };
+                let read = read.map_err(|error| error.text());
                 let unready = self.lifecycle().unready();
                 unready.map_or(read, |state| Err(state.description())).map_err(str::to_owned)
             }

@@ -133,8 +133,7 @@ fn lease_failure(error: Error, otherwise: StatusCode) -> Refused {
     }
 }
 
-/// Only the leader answers, once it has applied what is committed; members without one must not
-/// forward in a circle.
+/// Only the leader answers; members without one must not forward in a circle.
 async fn renew(State(node): State<NodeHandle>, method: Method, body: Received) -> Answer {
     let LeaseKeepAliveRequest { id } = posted(&method, body)?;
     if !is_leader(&node) {

@@ -7,6 +7,7 @@ use axum::routing::get;
 use axum::{Router, response::Response};
 use rusd_cluster::self_join::{EmptyReport, WaitReason};
 use rusd_rafthttp::seed_probe::EMPTY_PATH;
+use rusd_transport::disconnect::aborted;
 use rusd_transport::response::{failure, plain, typed};
 use tokio::sync::watch;
 
@@ -20,7 +21,8 @@ pub struct WaitStatus {
 
 type Status = State<watch::Receiver<WaitStatus>>;
 
-/// For the client and metrics ports: liveness probes pass, and all else gets 503 with the reason.
+/// For the client and metrics ports: liveness probes pass, data calls lose their connection, and
+/// all else gets 503 with the reason.
 pub fn client_router(status: watch::Receiver<WaitStatus>) -> Router {
     let alive = get(async || plain(StatusCode::OK, "ok\n"));
     Router::new()
@@ -28,13 +30,21 @@ pub fn client_router(status: watch::Receiver<WaitStatus>) -> Router {
         .route("/health", get(health))
         .route("/livez", alive.clone())
         .route("/livez/serializable_read", alive)
-        .fallback(unavailable)
+        .fallback(gone)
         .with_state(status)
 }
 
 /// For the peer ports. Peers take the 503 on their streams for a member that is down.
 pub fn peer_router(status: watch::Receiver<WaitStatus>) -> Router {
     Router::new().route(EMPTY_PATH, get(empty)).fallback(unavailable).with_state(status)
+}
+
+async fn gone(status: Status, uri: Uri) -> Response {
+    // Clients begin with `/version`, and take any response for a usable endpoint.
+    let is_api =
+        ["/v2/", "/v3/", "/v3beta/", "/version"].iter().any(|it| uri.path().starts_with(it));
+    let is_status = uri.path().ends_with("/maintenance/status");
+    if is_api && !is_status { aborted() } else { unavailable(status).await }
 }
 
 async fn unavailable(status: Status) -> Response {

@@ -132,6 +132,10 @@ async fn run_process(
     Ok(())
 }
 
+/// The time that a stopping member gives watch streams to send their last progress notifications,
+/// and waiting Lock and Campaign calls to delete their keys.
+const SHUTDOWN_GUARD_WAIT_MAX: Duration = Duration::from_millis(500);
+
 /// Serves a member whose actors run, and stops it. `joining` is for one that is new.
 async fn serve_member(
     config: &Config,
@@ -189,6 +193,11 @@ async fn serve_member(
     drop(published);
     member.lifecycle.report_stopping();
     member.serving.send_replace(false);
+    let _ = tokio::time::timeout(
+        SHUTDOWN_GUARD_WAIT_MAX,
+        core.state().lifecycle.shutdown_guards_dropped(),
+    )
+    .await;
     if outcome != Ok(StopCause::Removed) {
         core.cluster.transfer_before_stop().await;
     }

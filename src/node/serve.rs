@@ -385,7 +385,7 @@ pub fn clients(
         }
     };
     let beside_grpc = if separate { axum::Router::new() } else { routes.clone() };
-    let web = HttpPort { pages: guarded(routes), windows: member.admission.receive_windows() };
+    let web = HttpPort { pages: guarded(routes), services: services.clone() };
     let both = Port { pages: guarded(beside_grpc), calls: services };
     let (keepalive_interval, keepalive_timeout) =
         listen::keepalive(config.grpc_keepalive_interval, config.grpc_keepalive_timeout);

@@ -12,14 +12,13 @@ use axum::http::{Method, Request, Response, StatusCode};
 use futures_util::future::select;
 use futures_util::{StreamExt as _, stream};
 use rusd_base::clock::{Clock as _, SystemClock};
-use rusd_cluster::lifecycle::CallKind;
+use rusd_cluster::lifecycle::{Availability, Lifecycle};
 use rusd_cluster::v2::{Action, Code, Error, Event, Image, Time, Watch};
 use rusd_mvcc::ReadCost;
 use rusd_obs::metrics::metrics;
 use rusd_pb::etcdserverpb as rpc;
 use rusd_transport::app::PeerInfo;
 use rusd_transport::http1::Ended;
-use std::convert::Infallible;
 use std::sync::Arc;
 
 /// Memory of a node in a response beside its path and value: its view, and the names in JSON.
@@ -179,17 +178,24 @@ impl Api {
         ended: impl Future<Output = ()> + Send + 'static,
     ) -> Response<Body> {
         let index = events.index;
-        let bodies = stream::unfold(Some(events), move |events| async move {
-            let mut events = events?;
-            let event = events.events.recv().await?;
+        let open = (events, self.node.raft.state().clone());
+        let bodies = stream::unfold(Some(open), move |open| async move {
+            let (mut events, state) = open?;
+            let is_gone = |now: Lifecycle| now.availability() == Availability::Gone;
+            let event = tokio::select! {
+                biased;
+                event = events.events.recv() => event?,
+                // The error cuts the response off, as the exit of an etcd would.
+                () = state.lifecycle.wait_for(is_gone) => {
+                    return Some((Err("the member is gone"), None));
+                }
+            };
             let mut body = event.client_json(false);
             body.push(b'\n');
-            Some((Ok::<_, Infallible>(Bytes::from(body)), stream.then_some(events)))
+            Some((Ok(Bytes::from(body)), stream.then_some((events, state))))
         });
         let stop = self.stopping.clone().given();
-        let shared = self.node.raft.state().clone();
-        let stale = async move { shared.lifecycle.stops_serving(CallKind::Replicated).await };
-        let over = select(Box::pin(ended), select(Box::pin(stop), Box::pin(stale)));
+        let over = select(Box::pin(ended), Box::pin(stop));
         let bodies = Body::from_stream(bodies.take_until(over));
         let mut response = json_text(StatusCode::OK, bodies);
         self.position(&mut response, index);

@@ -28,8 +28,10 @@ use axum::routing::any;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rusd_base::clock::{Clock as _, SystemClock};
+use rusd_cluster::lifecycle::Availability;
 use rusd_obs::audit::AuditLog;
 use rusd_transport::app::PeerInfo;
+use rusd_transport::disconnect::aborted;
 use rusd_transport::http1::Signal;
 use rusd_transport::response::{Answer, allow, failure, plain};
 use std::sync::Arc;
@@ -121,6 +123,13 @@ impl Api {
         }
     }
 
+    /// Serves a request. If it fails because the member is gone, its connection is closed instead.
+    async fn answer_or_abort(&self, request: Request) -> Response<Body> {
+        let response = self.answer(request).await.into_response();
+        let is_gone = self.node.state().lifecycle.is(Availability::Gone);
+        if is_gone && response.status().is_server_error() { aborted() } else { response }
+    }
+
     async fn answer(&self, request: Request) -> Answer {
         let Ok(path) = form::unescaped(request.uri().path().as_bytes(), false) else {
             return Ok(plain(StatusCode::BAD_REQUEST, "400 Bad Request"));
@@ -160,13 +169,13 @@ async fn serve(State(api): State<Arc<Api>>, request: Request) -> Response<Body> 
     if let Some(elsewhere) = detour(request.method(), request.uri()) {
         return elsewhere;
     }
-    let Some(log) = &api.audit_log else { return api.answer(request).await.into_response() };
+    let Some(log) = &api.audit_log else { return api.answer_or_abort(request).await };
     let (mut audited, call) = (AuditedRequest::new(log, &request), Call::of(&request));
     // Only a write can be trusted to have its password checked: some reads are open to all.
     if !call.reads() && api.users().are_enabled().await {
         audited.user = call.basic_credentials().map(|(name, _)| name).unwrap_or_default();
     }
-    let response = api.answer(request).await.into_response();
+    let response = api.answer_or_abort(request).await;
     audited.status = Some(response.status());
     response
 }

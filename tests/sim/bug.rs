@@ -24,6 +24,7 @@ pub const BUGS: &[Bug] = &[
     Bug::LeasesNotRestored,
     Bug::FullNoticeSentOnce,
     Bug::RevokesForgotten,
+    Bug::RenewalWaitsForApply,
     Bug::WithoutSelfJoin,
     Bug::FounderServesAlone,
 ];
@@ -77,6 +78,8 @@ pub enum Bug {
     FullNoticeSentOnce,
     /// A LeaseKeeper that was restarted renews a lease whose revoke is still on its way.
     RevokesForgotten,
+    /// A renewal counts only once the leader has applied all that is committed.
+    RenewalWaitsForApply,
     /// A wiped member whose peers are down starts under its old ID, as without `--self-join`.
     WithoutSelfJoin,
     /// A founder serves clients before a majority of the seeds vote.

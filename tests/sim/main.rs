@@ -13,7 +13,7 @@ mod users;
 mod world;
 
 use bug::{BUGS, Bug};
-use plan::{DAMAGE_FROM, LIFECYCLE_FROM, Plan, WIPES_FROM};
+use plan::{DAMAGE_FROM, LIFECYCLE_FROM, Plan, SLOW_LEADERS_FROM, WIPES_FROM};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -105,7 +105,7 @@ fn no_seed_violates_anything() {
     eprint(&format!("0 violations: {total:?}"));
     if count >= SEEDS && bug.is_none() {
         assert_happened(&total, "writes, reads, events, expired, permitted, refused");
-        assert_happened(&total, if first < WIPES_FROM { "removed" } else { "wiped, joined" });
+        assert_happened(&total, if Plan::of(first).wipes { "wiped, joined" } else { "removed" });
         assert_happened(&total, "crashes, installed");
     }
 }
@@ -266,6 +266,17 @@ fn a_read_without_a_store_is_found() {
 fn lifecycles_keep_the_invariants_with_full_disks_and_rolled_back_logs() {
     let total = play(LIFECYCLE_FROM, SEEDS, None).unwrap();
     assert_happened(&total, "disk-stalled, log-behind, out-of-space, serving, starting");
+}
+
+#[test]
+fn slow_leaders_keep_renewed_leases_and_expire_the_others() {
+    let total = play(SLOW_LEADERS_FROM, SEEDS / 2, None).unwrap();
+    assert_happened(&total, "disk-stalled, expired");
+}
+
+#[test]
+fn a_renewal_that_waits_for_the_leaders_disk_is_found() {
+    finds(Bug::RenewalWaitsForApply, SLOW_LEADERS_FROM, |_| true, &["despite a renewal"]);
 }
 
 #[test]

@@ -10,6 +10,8 @@ pub const DAMAGE_FROM: u64 = 1_000_000;
 pub const LIFECYCLE_FROM: u64 = 2_000_000;
 /// From this seed on members run with `--self-join`, and lose their volumes instead.
 pub const WIPES_FROM: u64 = 3_000_000;
+/// From this seed on most faults instead make every write of the leader slow.
+pub const SLOW_LEADERS_FROM: u64 = 4_000_000;
 
 /// See the module.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +38,8 @@ pub struct Plan {
     pub damage: bool,
     /// Disks run out of space, and logs are rolled back.
     pub lifecycle: bool,
+    /// Leaders have slow disks.
+    pub slow_leaders: bool,
     /// Volumes are lost.
     pub wipes: bool,
     /// With wipes: there is no cluster at first.
@@ -49,11 +53,12 @@ impl Plan {
     pub fn of(seed: u64) -> Plan {
         let mut chance = TestRng::new(mix(seed ^ SALT));
         let damage = (DAMAGE_FROM..LIFECYCLE_FROM).contains(&seed);
-        let wipes = seed >= WIPES_FROM;
+        let wipes = (WIPES_FROM..SLOW_LEADERS_FROM).contains(&seed);
         Plan {
             damage,
             wipes,
-            lifecycle: seed >= LIFECYCLE_FROM && !wipes,
+            lifecycle: (LIFECYCLE_FROM..WIPES_FROM).contains(&seed),
+            slow_leaders: seed >= SLOW_LEADERS_FROM,
             founders: [if damage || wipes { 3 } else { 1 }, 3, 3, 3, 5][chance.below(5) as usize],
             snapshots: chance.one_in(4),
             churn: chance.one_in(3) && !wipes,

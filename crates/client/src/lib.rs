@@ -1,6 +1,6 @@
 //! The etcd client that rusd's commands, its gRPC proxy and cluster discovery share. [`Members`]
 //! keeps a connection to each endpoint and fails over between them. [`Client`] adds login and
-//! timeouts. It works with any etcd, and never repeats a write that a member may have received.
+//! timeouts. It works with any etcd, and never repeats a write that a member may have processed.
 
 mod client;
 mod diagnosis;

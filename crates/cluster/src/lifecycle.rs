@@ -5,7 +5,7 @@
 //! [`Lifecycle::rules`] as a table.
 //!
 //! DEVIATION: etcd has no such states. It exits on a full disk, a lost log or an unreadable store,
-//! and keeps its clients waiting while its disk hangs.
+//! and keeps its clients waiting while its disk hangs. [`Availability`] maps the states to that.
 
 use crate::self_join::JoinPhase;
 use crate::space::{DiskState, Quorum};
@@ -99,6 +99,16 @@ pub enum CallKind {
     Snapshot,
     /// Only the process: Status, statistics and liveness probes.
     Diagnostic,
+}
+
+/// What a member is to a client's data calls: one of the three things that an etcd can be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Availability {
+    Serving,
+    /// Calls wait, up to the request timeout, and streams stay open.
+    Slow,
+    /// Calls and streams fail as they do when a process has exited.
+    Gone,
 }
 
 /// What a member may do.
@@ -232,9 +242,25 @@ impl Lifecycle {
         self.states().next().unwrap_or(State::Serving)
     }
 
-    /// The states that keep the member from serving clients.
+    /// The states that make the member slow or gone.
     pub fn faults(self) -> impl Iterator<Item = State> {
-        self.states().filter(move |&state| !self.rules_in(state).replicated)
+        self.states()
+            .filter(move |&state| state == State::DiskStalled || !self.rules_in(state).replicated)
+    }
+
+    /// What clients are to see. Every protocol derives its behaviour from this.
+    pub fn availability(self) -> Availability {
+        // The clients of a single member have nowhere else to go during its repair.
+        let is_delay = |state| {
+            state == State::DiskStalled
+                || state == State::Repairing && self.quorum == Quorum::OnlyMember
+        };
+        match self.faults().next() {
+            _ if self.join_phase.is_some() => Availability::Gone,
+            None => Availability::Serving,
+            Some(_) if self.faults().all(is_delay) => Availability::Slow,
+            Some(_) => Availability::Gone,
+        }
     }
 
     /// What the member may do now.
@@ -253,7 +279,7 @@ impl Lifecycle {
             State::Repairing => {
                 Rules { raft: RaftRole::Voter, replicated: false, local: false, snapshot: false }
             }
-            State::DiskStalled => stale(RaftRole::Voter),
+            State::DiskStalled => Rules { replicated: true, ..stale(RaftRole::Voter) },
             // It goes on in the WAL's preallocated space, and every member rejects puts.
             State::OutOfSpace if is_needed && self.disk == DiskState::Full => Rules::ALL,
             State::OutOfSpace => stale(RaftRole::Absent),
@@ -271,7 +297,7 @@ impl Lifecycle {
     /// Whether the client ports are served. As in etcd they wait for the member to publish itself,
     /// unless a fault keeps it from that: then probes and operators need them.
     pub fn serves_client_ports(self) -> bool {
-        self.is_published || self.join_phase.is_some() || !self.rules().replicated
+        self.is_published || self.join_phase.is_some() || self.faults().next().is_some()
     }
 
     /// The state for which readiness probes fail, if any.
@@ -322,10 +348,10 @@ mod tests {
             (&[Disk(Full, Lost)], "out-of-space Absent local snapshot redirects"),
             (&[Disk(Exhausted, NeedsMember)], "out-of-space Absent local snapshot redirects"),
             (&[Disk(Exhausted, OnlyMember)], "out-of-space Absent local snapshot"),
-            (&[STALLED], "disk-stalled Voter local redirects"),
+            (&[STALLED], "disk-stalled Voter replicated local"),
             (
                 &[STALLED, Disk(HasSpace, NeedsMember)],
-                "disk-stalled Voter local snapshot redirects",
+                "disk-stalled Voter replicated local snapshot",
             ),
             (&[BEHIND], "log-behind NonVoter local redirects"),
             (&[BEHIND, Disk(HasSpace, Lost)], "log-behind NonVoter local snapshot redirects"),
@@ -340,6 +366,29 @@ mod tests {
         for (events, expected) in table {
             assert_eq!(summary(after(events)), *expected, "{events:?}");
         }
+    }
+
+    #[test]
+    fn availability_table() {
+        use Availability::{Gone, Serving, Slow};
+        use Event::{Disk, Stop, StoreLost};
+        let table: &[(&[Event], Availability)] = &[
+            (&[], Serving),
+            (&[Stop], Serving),
+            (&[Disk(Full, NeedsMember)], Serving),
+            (&[STALLED], Slow),
+            (&[STALLED, Disk(Full, NeedsMember)], Slow),
+            (&[StoreLost, Disk(HasSpace, OnlyMember)], Slow),
+            (&[StoreLost], Gone),
+            (&[BEHIND], Gone),
+            (&[Disk(Full, WithoutMember)], Gone),
+            (&[Disk(Exhausted, OnlyMember)], Gone),
+            (&[STALLED, Disk(Full, WithoutMember)], Gone),
+        ];
+        for (events, expected) in table {
+            assert_eq!(after(events).availability(), *expected, "{events:?}");
+        }
+        assert_eq!(after(&[]).with_join_phase(Some(JoinPhase::CatchingUp)).availability(), Gone);
     }
 
     #[test]
@@ -360,7 +409,8 @@ mod tests {
                 for fault in [STALLED, BEHIND, Event::StoreLost] {
                     let both = after(&[disk, fault]).rules();
                     assert_eq!(both.strictest(after(&[disk]).rules()), both);
-                    assert!(both.raft < RaftRole::Leader && !both.serves(CallKind::Replicated));
+                    assert!(both.raft < RaftRole::Leader);
+                    assert!(fault == STALLED || !both.serves(CallKind::Replicated));
                     assert!(both.serves(CallKind::Diagnostic));
                 }
             }

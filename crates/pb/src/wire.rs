@@ -7,6 +7,11 @@ use tonic::{Code, Status};
 
 /// Bytes before each message: whether it is compressed, and its length.
 pub const PREFIX_BYTES: usize = 5;
+/// The trailer that names the state for which a member has rejected a call or ended a stream. In a
+/// response that has only trailers it also says that the call had no effect.
+pub const MEMBER_STATE: &str = "rusd-member-state";
+/// Metadata of a client that understands [`MEMBER_STATE`], and wants it in place of a reset stream.
+pub const ACCEPT_MEMBER_STATE: &str = "rusd-accept-member-state";
 /// Digits a `grpc-timeout` may have, and its unit.
 const TIMEOUT_BYTES_MAX: usize = 9;
 // Made once: each call looks up a dozen names, and a text would be parsed anew each time.

@@ -15,6 +15,8 @@ use rusd_pb::leasepb;
 
 /// A lease call to the leader ends after this time; the caller tries again.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same for a list of a lease's keys, which waits for the leader's disk.
+const LEASE_KEYS_TIMEOUT: Duration = Duration::from_secs(5);
 /// A promotion takes as long as a change of members; the caller's request timeout ends it before.
 const PROMOTE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -22,7 +24,7 @@ impl Pool {
     /// Renews a lease at the leader, whose peer URLs are given; its TTL.
     pub async fn renew(&self, leader_urls: &[String], id: i64) -> Result<i64> {
         let body = rpc::LeaseKeepAliveRequest { id }.encode_to_vec();
-        let answer = self.ask(leader_urls, "/leases", body).await?;
+        let answer = self.ask(leader_urls, "/leases", body, LEASE_TIMEOUT).await?;
         let answer = rpc::LeaseKeepAliveResponse::decode(answer).map_err(|_| Error::Timeout)?;
         Ok(answer.ttl)
     }
@@ -34,18 +36,26 @@ impl Pool {
         request: rpc::LeaseTimeToLiveRequest,
     ) -> Result<rpc::LeaseTimeToLiveResponse> {
         let body = leasepb::LeaseInternalRequest { lease_time_to_live_request: Some(request) };
-        let answer = self.ask(leader_urls, "/leases/internal", body.encode_to_vec()).await?;
+        let timeout = if request.keys { LEASE_KEYS_TIMEOUT } else { LEASE_TIMEOUT };
+        let answer =
+            self.ask(leader_urls, "/leases/internal", body.encode_to_vec(), timeout).await?;
         leasepb::LeaseInternalResponse::decode(answer)
             .ok()
             .and_then(|answer| answer.lease_time_to_live_response)
             .ok_or(Error::Timeout)
     }
 
-    async fn ask(&self, urls: &[String], path: &str, body: Vec<u8>) -> Result<Bytes> {
+    async fn ask(
+        &self,
+        urls: &[String],
+        path: &str,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<Bytes> {
         let body = Bytes::from(body);
         for url in self.by_preference(urls) {
             let kind = "application/protobuf";
-            match self.post(&url, path, kind, body.clone(), LEASE_TIMEOUT).await {
+            match self.post(&url, path, kind, body.clone(), timeout).await {
                 Ok((status, body)) if status.is_success() => return Ok(body),
                 Ok((StatusCode::NOT_FOUND, _)) => return Err(Error::LeaseNotFound),
                 Ok(_) | Err(_) => {}

@@ -54,9 +54,13 @@ pub trait App: Clone + Send + Sync + 'static {
     -> impl Future<Output = Response<Self::Body>> + Send;
     /// The same for HTTP/1, by which nobody speaks gRPC.
     fn page(&self, request: Request<Body>) -> impl Future<Output = Response<Body>> + Send;
-    /// Completes when HTTP/2 clients are to prefer other servers; at once if they already are.
+    /// Completes when clients are to use other servers; at once if they already are.
     fn redirects(&self) -> impl Future<Output = ()> + Send {
         std::future::pending()
+    }
+    /// Whether balancers are to prefer other servers, while connected clients may stay.
+    fn is_slow(&self) -> bool {
+        false
     }
     /// The windows of each new connection.
     fn receive_windows(&self) -> ReceiveWindows {

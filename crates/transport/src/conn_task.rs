@@ -9,8 +9,8 @@
 //! connection write. Each side is polled when it was woken and not otherwise, and a wake between
 //! them costs no turn of the runtime.
 
-use super::reset::ResetSignal;
 use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
@@ -26,18 +26,18 @@ const TURNS_PER_POLL: usize = 16;
 
 tokio::task_local! {
     /// Set while a stream is polled. hyper gives a service no other way to reach its stream.
-    static RESET: Cell<Option<ResetSignal>>;
+    static RESET: Cell<Option<BoxFuture<'static, ()>>>;
 }
 
 /// Has the stream that is being polled dropped when `signal` completes, which resets it.
-pub(super) fn reset_stream_on(signal: ResetSignal) {
-    RESET.with(|reset| reset.set(Some(signal)));
+pub(super) fn reset_stream_on(signal: impl Future<Output = ()> + Send + 'static) {
+    RESET.with(|reset| reset.set(Some(signal.boxed())));
 }
 
 /// One HTTP/2 stream, from its request to the end of its response.
 struct Task {
     stream: Pin<Box<dyn Future<Output = ()> + Send>>,
-    reset: Option<ResetSignal>,
+    reset: Option<BoxFuture<'static, ()>>,
 }
 
 impl Future for Task {

@@ -8,6 +8,7 @@ pub mod bulk_queue;
 pub mod client;
 mod conn_task;
 pub mod connection_workers;
+pub mod disconnect;
 pub mod dns;
 mod dns_query;
 pub mod http1;

@@ -125,6 +125,12 @@ impl AuthClient {
         })
     }
 
+    /// Whether this is a simple token of a login that this member has yet to apply.
+    pub(crate) fn is_unapplied(&self, token: &str) -> bool {
+        let index = token.split_once('.').and_then(|(_, index)| parse_index(index));
+        index.is_some_and(|index| index >= self.shared.store.applied_index())
+    }
+
     /// Whose a token is, as far as is known here without waiting. Not to permit anything by.
     pub fn name_in(&self, token: &str) -> Option<Arc<str>> {
         match &*self.provider {

@@ -15,6 +15,7 @@ pub mod watch;
 
 pub(crate) use crate::actors::auth::AuthClient;
 pub(crate) use crate::actors::node_state::NodeState;
+pub(crate) use crate::actors::node_state::ShutdownGuard;
 #[doc(hidden)]
 #[allow(deprecated)]
 pub use crate::deprecated::{auth_handle::AuthHandle, core::Core};

@@ -24,6 +24,12 @@ impl LeaseHandle {
         ttl.await.unwrap_or(Err(Error::NotLeader))
     }
 
+    /// Renews a lease without waiting for the result.
+    pub(crate) fn extend(&self, id: LeaseId) {
+        let (reply, _) = oneshot::channel();
+        self.0.send(ToLeaseKeeper::Renew { id, reply });
+    }
+
     pub async fn remaining(&self, id: LeaseId) -> Result<(i64, i64)> {
         let (reply, times) = oneshot::channel();
         self.0.send(ToLeaseKeeper::Remaining { id, reply });

@@ -6,14 +6,11 @@
 //! transfer, and the winner cannot know when its voters last heard from the old leader. So it
 //! allows for both timeouts, unless every other voter has acknowledged an entry in the new term.
 
-use crate::actors::raft::RaftHandle;
+use crate::actors::raft::handle::{CHECK_QUORUM_TIMEOUTS, RaftHandle};
 use rusd_base::error::Result;
 use rusd_base::ids::MemberId;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot::{self, error::TryRecvError};
-
-/// Election timeouts within which a leader without a quorum steps down.
-const CHECK_QUORUM_TIMEOUTS: u32 = 2;
 
 /// A voter's match index and the leader's.
 type ProgressReply = oneshot::Receiver<Result<(u64, u64)>>;

@@ -137,10 +137,7 @@ impl LeaseState {
         let answer = match self.schedule.renew(id, self.raft.clock().now()) {
             Renewal::NotLeading => Err(Error::NotLeader),
             Renewal::Absent => Err(Error::LeaseNotFound),
-            Renewal::Renewed(ttl) => {
-                metrics().lease_renewed.inc();
-                Ok(ttl)
-            }
+            Renewal::Renewed(ttl) => Ok(ttl),
             Renewal::Revoking => return self.waiting.entry(id).or_default().push(reply),
             Renewal::Clearing { ask } => {
                 self.waiting.entry(id).or_default().push(reply);
@@ -172,9 +169,6 @@ impl LeaseState {
 
     fn answer_waiting(&mut self, id: LeaseId, answer: Result<i64>) {
         for reply in self.waiting.remove(&id).into_iter().flatten() {
-            if answer.is_ok() {
-                metrics().lease_renewed.inc();
-            }
             let _ = reply.send(answer);
         }
     }
@@ -576,6 +570,20 @@ mod tests {
         // Renewed twice in a row, there is nothing to remove.
         assert_eq!(ask(&mut keeper).try_recv().unwrap(), Ok(1000));
         assert!(checkpoints(&mut world).is_empty());
+    }
+
+    #[test]
+    fn lease_does_not_expire_while_its_renewal_waits_for_the_log() {
+        let world = World::new();
+        world.lead(5);
+        let mut keeper = world.keeper();
+        world.pass(8);
+        keeper.checkpointed(LEASE, 3);
+        assert!(renew(&mut keeper).try_recv().is_err(), "the checkpoint is to be removed first");
+        world.pass(9);
+        assert!(!is_revoking(&mut keeper));
+        world.pass(1);
+        assert!(is_revoking(&mut keeper));
     }
 
     #[test]

@@ -5,7 +5,7 @@
 
 use arc_swap::ArcSwap;
 use rusd_base::error::{Error, Result};
-use rusd_cluster::lifecycle::{CallKind, Event, JOINING, Lifecycle, State};
+use rusd_cluster::lifecycle::{Availability, CallKind, Event, JOINING, Lifecycle, State};
 use rusd_obs::metrics::metrics;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -16,12 +16,21 @@ pub struct PublishedLifecycle {
     changes: watch::Sender<Lifecycle>,
     /// A copy for the checks of each call.
     current: ArcSwap<Lifecycle>,
+    /// Its receivers are the [`ShutdownGuard`]s.
+    shutdown_guards: watch::Sender<()>,
 }
+
+/// Held by a call that has a last step to take when the member is [`State::Stopping`].
+pub(crate) type ShutdownGuard = watch::Receiver<()>;
 
 impl PublishedLifecycle {
     pub(super) fn new() -> PublishedLifecycle {
         export(Lifecycle::default());
-        PublishedLifecycle { changes: watch::Sender::default(), current: ArcSwap::default() }
+        PublishedLifecycle {
+            changes: watch::Sender::default(),
+            current: ArcSwap::default(),
+            shutdown_guards: watch::Sender::default(),
+        }
     }
 
     pub fn get(&self) -> Lifecycle {
@@ -55,6 +64,28 @@ impl PublishedLifecycle {
     pub async fn wait_for(&self, holds: impl Fn(Lifecycle) -> bool) {
         // The sender lives as long as `self`.
         let _ = self.changes.subscribe().wait_for(|lifecycle| holds(*lifecycle)).await;
+    }
+
+    /// Whether the member has this availability now.
+    pub(crate) fn is(&self, availability: Availability) -> bool {
+        self.get().availability() == availability
+    }
+
+    /// Returns once the member is not slow: it serves, or is gone.
+    pub(crate) async fn stall_ended(&self) {
+        self.wait_for(|lifecycle| lifecycle.availability() != Availability::Slow).await;
+    }
+
+    /// Returns once the process begins to shut down. That waits briefly while the guard lives.
+    pub(crate) async fn stopping(&self) -> ShutdownGuard {
+        let guard = self.shutdown_guards.subscribe();
+        self.wait_for(|lifecycle| lifecycle.is(State::Stopping)).await;
+        guard
+    }
+
+    /// Returns once no call holds or awaits a [`ShutdownGuard`].
+    pub(crate) async fn shutdown_guards_dropped(&self) {
+        self.shutdown_guards.closed().await;
     }
 
     /// Returns once the member does not serve such calls.

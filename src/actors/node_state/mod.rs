@@ -7,9 +7,11 @@ mod disk;
 mod lifecycle;
 mod raft;
 mod store;
+mod unapplied_leases;
 
 pub use disk::{PublishedCheckpoint, PublishedDisk, PublishedWal};
 pub use lifecycle::PublishedLifecycle;
+pub(crate) use lifecycle::ShutdownGuard;
 pub use raft::PublishedRaft;
 pub use store::PublishedStore;
 
@@ -222,6 +224,8 @@ mod tests {
         store.publish_applied(1, 1);
         assert_eq!((near.now_or_never(), (&mut far).now_or_never()), (Some(Ok(())), None));
         raft.report_log_health(LogHealth { is_stalled: true, is_behind: false });
+        assert_eq!((&mut far).now_or_never(), None, "a stalled member is only slow");
+        raft.report_log_health(LogHealth { is_stalled: false, is_behind: true });
         assert_eq!(far.now_or_never(), Some(Err(Error::Unhealthy)));
     }
 }

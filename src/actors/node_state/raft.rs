@@ -1,8 +1,10 @@
 //! What RaftActor publishes.
 
 use super::Publisher;
+use super::unapplied_leases::UnappliedLeases;
 use arc_swap::ArcSwap;
 use rusd_cluster::lifecycle::{Event, LogHealth};
+use rusd_pb::raftpb::Entry;
 use rusd_raft::driver::Standing;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,9 +17,12 @@ pub struct PublishedRaft {
     standing: ArcSwap<Standing>,
     committed: AtomicU64,
     ticked_at: ArcSwap<Option<Instant>>,
+    resumed_at: ArcSwap<Option<Instant>>,
     leader_changed_at: ArcSwap<Option<Instant>>,
     leader_changes: AtomicU64,
     snapshot_index: AtomicU64,
+    /// Complete up to the commit index while this member leads others.
+    pub(crate) unapplied_leases: UnappliedLeases,
 }
 
 impl PublishedRaft {
@@ -29,6 +34,11 @@ impl PublishedRaft {
     /// The time of the last tick.
     pub fn ticked_at(&self) -> Option<Instant> {
         **self.ticked_at.load()
+    }
+
+    /// When RaftActor last resumed after it had missed several ticks.
+    pub(crate) fn resumed_at(&self) -> Option<Instant> {
+        **self.resumed_at.load()
     }
 
     /// When the leader was last replaced or lost.
@@ -64,6 +74,17 @@ impl Publisher<PublishedRaft> {
 
     pub fn publish_tick(&self, now: Instant) {
         self.raft.ticked_at.store(Arc::new(Some(now)));
+        self.raft.unapplied_leases.prune(self.store.applied_index());
+    }
+
+    /// Reports missed ticks. IMPORTANT: before the tick that ends the pause is published.
+    pub(crate) fn publish_resumption(&self, now: Instant) {
+        self.raft.resumed_at.store(Arc::new(Some(now)));
+    }
+
+    /// Publishes what newly committed entries do to leases. IMPORTANT: before their commit index.
+    pub(crate) fn publish_committed(&self, entries: &[Entry]) {
+        self.raft.unapplied_leases.record(entries, self.store.applied_index());
     }
 
     pub fn publish_leader_change(&self, now: Instant) {

@@ -7,7 +7,7 @@ use rusd_cluster::members::Members;
 use rusd_pb::etcdserverpb as rpc;
 use rusd_state::auth::AuthReader;
 use rusd_state::replica::Agreed;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Notify, watch};
 
@@ -30,6 +30,7 @@ pub struct PublishedStore {
     token_changes: AtomicU64,
     installs: watch::Sender<()>,
     loss_reason: ArcSwap<Option<String>>,
+    has_diverged: AtomicBool,
 }
 
 impl PublishedStore {
@@ -117,6 +118,11 @@ impl PublishedStore {
         let _ = self.installs.subscribe().changed().await;
     }
 
+    /// Whether the store is known to differ from the others', until it is replaced.
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.has_diverged.load(Ordering::Acquire)
+    }
+
     /// Why the store was given up, until it is replaced.
     pub fn loss_reason(&self) -> Option<String> {
         self.loss_reason.load().as_ref().clone()
@@ -186,10 +192,16 @@ impl Publisher<PublishedStore> {
         self.store.installs.send_replace(());
     }
 
+    /// Reports that the store differs from the others'. IMPORTANT: before it is given up.
+    pub(crate) fn publish_divergence(&self) {
+        self.store.has_diverged.store(true, Ordering::Release);
+    }
+
     /// Gives the store up for a reason, or reports that it was replaced. IMPORTANT: before an index
     /// is published that the store lacks.
     pub fn publish_loss(&self, reason: Option<String>) {
         let event = if reason.is_some() { Event::StoreLost } else { Event::StoreReplaced };
+        self.store.has_diverged.fetch_and(reason.is_some(), Ordering::AcqRel);
         self.store.loss_reason.store(Arc::new(reason));
         self.report(event);
     }

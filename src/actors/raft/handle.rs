@@ -23,6 +23,12 @@ use tokio::sync::oneshot;
 /// The part of the request timeout that is for the disk (etcd v3.5.17 `config.go` ReqTimeout).
 const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);
 
+/// A leader that has missed this many ticks may have been deposed without knowing (etcd v3.5.17
+/// `server.go` ensureLeadership).
+pub(super) const QUIET_TICKS_MAX: u32 = 3;
+/// Election timeouts within which a leader without a quorum steps down.
+pub(crate) const CHECK_QUORUM_TIMEOUTS: u32 = 2;
+
 /// How long a request may take: the time for the disk, and two elections.
 pub fn request_timeout(election_timeout: Duration) -> Duration {
     REQUEST_TIMEOUT_BASE + 2 * election_timeout
@@ -250,6 +256,17 @@ impl RaftHandle {
 
     pub fn request_timeout(&self) -> Duration {
         request_timeout(self.timing.election_timeout)
+    }
+
+    /// Whether RaftActor is paused, or was so recently that check-quorum has not run since. Its
+    /// belief that it leads then needs a read index to confirm it.
+    pub(crate) fn has_missed_ticks(&self) -> bool {
+        let (raft, now) = (&self.state.raft, self.clock.now());
+        let RaftTiming { tick_interval, election_timeout } = self.timing;
+        raft.ticked_at().is_none_or(|at| now > at + QUIET_TICKS_MAX * tick_interval)
+            || raft
+                .resumed_at()
+                .is_some_and(|at| now < at + CHECK_QUORUM_TIMEOUTS * election_timeout)
     }
 
     /// Whether so many calls are in flight that they are batched.

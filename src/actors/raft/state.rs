@@ -3,7 +3,7 @@
 //! It needs no runtime, and reaches the disk and the network only through [`RaftPorts`]. An error
 //! is the disk's or the log's, and the member must exit.
 
-use super::handle::RaftHandle;
+use super::handle::{QUIET_TICKS_MAX, RaftHandle};
 use super::messages::{RaftRequest, ToRaft, Waiter, WalSynced};
 use super::queue::RequestReceiver;
 use crate::actors::lease_keeper::LeaseHandle;
@@ -266,6 +266,11 @@ impl<L: Archive> RaftState<L> {
 
     fn publish_standing(&mut self, before: Standing) {
         let (standing, state) = (self.raft.standing(), &self.links.state);
+        if standing.is_leader && !standing.is_alone {
+            let is_tracking = before.is_leader && !before.is_alone;
+            let known = if is_tracking { before.committed } else { state.store.applied_index() };
+            state.publish_committed(&self.raft.driver.committed_after(known));
+        }
         state.publish_standing(standing);
         if standing.is_leader && !before.is_leader {
             let (member, term) = (state.member_id, standing.term);
@@ -287,6 +292,9 @@ impl<L: Archive> RaftState<L> {
             self.warn_of_late_heartbeat(passed);
         }
         let state = &self.links.state;
+        if passed > QUIET_TICKS_MAX * interval {
+            state.publish_resumption(now);
+        }
         state.publish_tick(now);
         self.raft.follow_lifecycle(state.lifecycle.get(), &state.disk.status().successors);
         if self.raft.tick(now, ports)? {

@@ -92,6 +92,7 @@ impl StoreActor {
                 let names = names.join(", ");
                 let reason = format!("entry {index} has done something else on members {names}");
                 self.healing.take_only_from(right);
+                self.store.links.state.publish_divergence();
                 self.give_up(BackendError(reason.clone()), ctx);
                 self.mark_store_wrong(&reason);
             }

@@ -160,7 +160,10 @@ impl StoreState {
                 return Some(StoreIo::SnapshotInstalled(index));
             }
             Deed::GaveUp(reason) => return Some(self.lost(&reason)),
-            Deed::Diverged(reason) => return Some(StoreIo::Diverged(reason)),
+            Deed::Diverged(reason) => {
+                state.publish_divergence();
+                return Some(StoreIo::Diverged(reason));
+            }
             Deed::Healed => {
                 let reason = state.store.loss_reason().unwrap_or_default();
                 if let Some(term) = state.promoted_term() {

@@ -1,85 +1,167 @@
-//! What calls get from a member that cannot serve them (`rusd_cluster::lifecycle`).
+//! What gRPC calls get from a member that is slow or gone (`rusd_cluster::lifecycle`).
+//!
+//! A member that is gone rejects a call before it has any effect, in the form after which the
+//! client's library repeats it elsewhere. A slow member lets it wait. Only etcd's Go client is
+//! rejected there too: it repeats the call by itself, at this member if it knows no other, so its
+//! caller sees a response or a delay.
 
+use super::credentials;
 use crate::actors::handle::{NodeHandle, NodeState};
-use http::{HeaderMap, HeaderName};
+use crate::grpc::context::GrpcContext;
+use http::{HeaderMap, HeaderName, Request, Response};
 use rusd_base::error::Error;
-use rusd_cluster::lifecycle::{CallKind, JOINING, Lifecycle, State};
+use rusd_cluster::lifecycle::{Availability, CallKind, JOINING, Lifecycle, State};
 use rusd_pb::methods::Method;
+use rusd_pb::wire::{ACCEPT_MEMBER_STATE, MEMBER_STATE};
+use rusd_transport::disconnect::Disconnect;
 use std::time::Duration;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
 /// Metadata with the client's version, which etcd's Go client sends with every call.
 pub(super) static CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
-/// The trailer that names the state for which a call was rejected.
-const STATE_TRAILER: &str = "rusd-member-state";
 /// The text by which etcd's Go client knows that a call has reached no server. Only after it does
 /// the client retry a write on another endpoint (etcd v3.5.17 `client/v3/retry.go`
 /// isSafeRetryMutableRPC). IMPORTANT: only for calls that have had no effect.
 const NOT_DELIVERED: &str = "there is no connection available";
-/// How long a call waits for a single member's repair: etcd's request timeout with default flags.
-const REPAIR_WAIT_MAX: Duration = Duration::from_secs(7);
+/// How long a slow member holds a call that it cannot begin, and keeps a watch that requires a
+/// leader: etcd's request timeout with default flags.
+pub(crate) const STALL_WAIT_MAX: Duration = Duration::from_secs(7);
 
-/// What a call needs at least. A range that is not serializable fails later, in its handler, with
-/// an error after which clients retry reads.
+/// How a call is turned away before it has any effect. As an extension of a request, it is for the
+/// handler to use: see [`require_log`].
+#[derive(Clone, Copy)]
+pub(super) struct Rejection {
+    message: &'static str,
+    state: &'static str,
+    disconnect: Option<Disconnect>,
+}
+
+impl Rejection {
+    /// The rejection for the client that has sent `headers`.
+    pub(super) fn new(lifecycle: Lifecycle, headers: &HeaderMap) -> Rejection {
+        let has_peers = lifecycle.redirects_clients()
+            || lifecycle.is(State::DiskStalled)
+            || lifecycle.join_phase().is_some();
+        let is_go_client = is_go_client(headers);
+        let wants_status = is_go_client || headers.contains_key(ACCEPT_MEMBER_STATE);
+        let (message, disconnect) = match lifecycle.availability() {
+            // Others join through a member that awaits voters, and need their connections.
+            Availability::Gone if is_go_client && has_peers => (NOT_DELIVERED, None),
+            Availability::Gone if !wants_status => {
+                (Error::Unhealthy.text(), Some(Disconnect::Refuse))
+            }
+            _ if is_go_client && has_peers => (NOT_DELIVERED, Some(Disconnect::Drain)),
+            _ => (Error::Unhealthy.text(), None),
+        };
+        Rejection { message, state: state_name(lifecycle), disconnect }
+    }
+
+    pub(super) fn status(self) -> Status {
+        with_state(Status::unavailable(self.message), self.state)
+    }
+
+    /// Tells the transport what to do with the connection, if `response` has this rejection.
+    pub(super) fn mark<B>(self, response: &mut Response<B>) {
+        if let Some(disconnect) = self.disconnect
+            && response.headers().contains_key(MEMBER_STATE)
+        {
+            response.extensions_mut().insert(disconnect);
+        }
+    }
+}
+
+pub(super) fn is_go_client(headers: &HeaderMap) -> bool {
+    headers.contains_key(&CLIENT_API_VERSION)
+}
+
+/// What a call needs at least. Where that depends on the request, the handler has the last word.
 pub(super) fn kind_of(method: &Method) -> CallKind {
     match (method.service, method.name) {
         ("etcdserverpb.Maintenance", "Status")
         | ("rusdpb.Stats" | "rusdpb.Monitor" | "grpc.health.v1.Health", _) => CallKind::Diagnostic,
         ("etcdserverpb.Maintenance", "Snapshot") => CallKind::Snapshot,
-        ("etcdserverpb.KV", "Range" | "RangeStream")
+        ("etcdserverpb.KV", "Range" | "RangeStream" | "Txn")
         | ("etcdserverpb.Cluster", "MemberList")
         | ("etcdserverpb.Maintenance", "Hash" | "HashKV" | "Defragment") => CallKind::Local,
         _ => CallKind::Replicated,
     }
 }
 
-/// The lifecycle by which a call is admitted. While the cluster's only member repairs its store,
-/// the call waits for that: the client has nowhere else to go, and clientv3 cancels a watch whose
-/// login is rejected.
-pub(super) async fn lifecycle_for(state: &NodeState, kind: CallKind) -> Lifecycle {
-    let is_held = move |now: Lifecycle| now.is(State::Repairing) && !now.rules().serves(kind);
+/// Rejects a call that was admitted as [`CallKind::Local`] and turns out to be a write or a
+/// linearizable read, if such calls are rejected. IMPORTANT: before the handler does anything else.
+pub(crate) fn require_log<T>(request: &tonic::Request<T>) -> Result<(), Status> {
+    request.extensions().get::<Rejection>().map_or(Ok(()), |rejection| Err(rejection.status()))
+}
+
+/// The lifecycle by which a call is admitted. A call that a slow member cannot begin waits for up
+/// to [`STALL_WAIT_MAX`]: any call during a single member's repair, and a snapshot during a stall.
+pub(super) async fn lifecycle_for(
+    state: &NodeState,
+    kind: CallKind,
+    headers: &HeaderMap,
+) -> Lifecycle {
+    let is_held = |now: Lifecycle| {
+        // At startup the members are known before DiskKeeper has reported the quorum.
+        let repairs_alone =
+            || now.is(State::Repairing) && state.store.members().iter().count() == 1;
+        !now.rules().serves(kind)
+            && (repairs_alone()
+                || now.availability() == Availability::Slow && !is_go_client(headers))
+    };
     let now = state.lifecycle.get();
-    if !is_held(now) || state.store.members().iter().count() != 1 {
+    if !is_held(now) {
         return now;
     }
-    let repaired = state.lifecycle.wait_for(move |now| !is_held(now));
+    let recovered = state.lifecycle.wait_for(|now| !is_held(now));
     // Boxed, so that the future of every other call stays small.
-    let _ = Box::pin(tokio::time::timeout(REPAIR_WAIT_MAX, repaired)).await;
+    let _ = Box::pin(tokio::time::timeout(STALL_WAIT_MAX, recovered)).await;
     state.lifecycle.get()
 }
 
-/// Rejects a call, before it has any effect, if the member does not serve its kind now.
-pub(super) fn admit(
-    lifecycle: Lifecycle,
-    kind: CallKind,
-    headers: &HeaderMap,
-) -> Result<(), Status> {
-    if lifecycle.rules().serves(kind) {
-        return Ok(());
-    }
-    let is_go_client = headers.contains_key(&CLIENT_API_VERSION);
-    let status = match is_go_client && lifecycle.redirects_clients() {
-        true => Status::unavailable(NOT_DELIVERED),
-        false => Error::Unhealthy.into(),
-    };
-    Err(with_state(status, lifecycle))
-}
-
-/// Whether a member that is still joining admits a call. Others join by the same calls.
-pub(super) fn is_served_while_joining(method: &Method, lifecycle: Lifecycle) -> bool {
+/// Whether a member serves a method at all in this lifecycle.
+pub(crate) fn serves(lifecycle: Lifecycle, method: &Method) -> bool {
+    let kind = kind_of(method);
+    // Others join by these calls.
     let is_membership = method.service == "etcdserverpb.Cluster" || method.name == "Authenticate";
-    kind_of(method) == CallKind::Diagnostic || is_membership && !lifecycle.redirects_clients()
+    let is_served_while_joining =
+        kind == CallKind::Diagnostic || is_membership && !lifecycle.redirects_clients();
+    lifecycle.rules().serves(kind) && (lifecycle.join_phase().is_none() || is_served_while_joining)
 }
 
-/// The status for a call that a joining member rejects before it has any effect.
-pub(super) fn joining_status(headers: &HeaderMap) -> Status {
-    let mut status = match headers.contains_key(&CLIENT_API_VERSION) {
-        true => Status::unavailable(NOT_DELIVERED),
-        false => Error::Unhealthy.into(),
-    };
-    status.metadata_mut().insert(STATE_TRAILER, MetadataValue::from_static(JOINING));
-    status
+/// Decides on a call to a member that is slow or gone. If the decision depends on the message, it
+/// leaves `rejection` in the request for [`require_log`].
+pub(super) fn admit<B>(
+    context: &GrpcContext,
+    lifecycle: Lifecycle,
+    method: &Method,
+    request: &mut Request<B>,
+    rejection: Rejection,
+) -> Result<(), Status> {
+    let is_steered = lifecycle.is(State::DiskStalled) && is_go_client(request.headers());
+    if !serves(lifecycle, method)
+        || is_steered && waits_for_disk(context, method, request.headers())
+    {
+        return Err(rejection.status());
+    }
+    if is_steered || !lifecycle.rules().serves(CallKind::Replicated) {
+        request.extensions_mut().insert(rejection);
+    }
+    Ok(())
+}
+
+/// Whether a call is sure to wait until a stalled disk is back.
+fn waits_for_disk(context: &GrpcContext, method: &Method, headers: &HeaderMap) -> bool {
+    let needs_no_disk =
+        matches!(method.name, "LeaseKeepAlive" | "LeaseTimeToLive" | "LeaseLeases" | "Watch");
+    match kind_of(method) {
+        CallKind::Diagnostic => false,
+        CallKind::Replicated if !needs_no_disk => true,
+        _ => {
+            let token = credentials::parse(headers, None).token;
+            context.enabled_auth().zip(token).is_some_and(|(auth, token)| auth.is_unapplied(&token))
+        }
+    }
 }
 
 /// Returns the status that ends an open stream, once the member stops serving its kind.
@@ -87,11 +169,30 @@ pub(super) async fn interrupt(node: NodeHandle, kind: CallKind) -> Status {
     // A snapshot that was fit to be a backup when it began still is.
     let kind = if kind == CallKind::Snapshot { CallKind::Local } else { kind };
     node.state().lifecycle.stops_serving(kind).await;
-    with_state(Error::Unhealthy.into(), node.state().lifecycle.get())
+    with_state(Error::Unhealthy.into(), state_name(node.state().lifecycle.get()))
 }
 
-fn with_state(mut status: Status, lifecycle: Lifecycle) -> Status {
-    let state = lifecycle.unready().unwrap_or(lifecycle.state());
-    status.metadata_mut().insert(STATE_TRAILER, MetadataValue::from_static(state.name()));
+/// Returns the status that ends a watch which requires a leader, once one stall has kept it silent
+/// for [`STALL_WAIT_MAX`]. Its client has asked not to be left at a member that falls behind.
+pub(super) async fn long_stall(node: NodeHandle) -> Status {
+    let lifecycle = &node.state().lifecycle;
+    loop {
+        lifecycle.wait_for(|now| now.is(State::DiskStalled)).await;
+        let recovered = lifecycle.wait_for(|now| !now.is(State::DiskStalled));
+        if tokio::time::timeout(STALL_WAIT_MAX, recovered).await.is_err() {
+            return with_state(Error::Unhealthy.into(), State::DiskStalled.name());
+        }
+    }
+}
+
+fn state_name(lifecycle: Lifecycle) -> &'static str {
+    match lifecycle.join_phase() {
+        Some(_) => JOINING,
+        None => lifecycle.unready().unwrap_or(lifecycle.state()).name(),
+    }
+}
+
+fn with_state(mut status: Status, state: &'static str) -> Status {
+    status.metadata_mut().insert(MEMBER_STATE, MetadataValue::from_static(state));
     status
 }

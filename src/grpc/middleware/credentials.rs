@@ -25,7 +25,7 @@ pub(super) fn attach<B>(request: &mut http::Request<B>, method: &Method, is_auth
     }
 }
 
-fn parse(headers: &HeaderMap, peer: Option<&PeerInfo>) -> Credentials {
+pub(super) fn parse(headers: &HeaderMap, peer: Option<&PeerInfo>) -> Credentials {
     let token = TOKEN_NAMES.iter().find_map(|name| headers.get(*name));
     if let Some(value) = token {
         let value = String::from_utf8_lossy(value.as_bytes());

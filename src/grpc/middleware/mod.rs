@@ -1,6 +1,6 @@
 //! The steps around every handler: etcd's checks, credentials, metrics, tracing and the deadline.
 
-mod availability;
+pub(crate) mod availability;
 pub mod bodies;
 pub mod credentials;
 pub mod metrics;
@@ -13,14 +13,16 @@ use crate::grpc::activity::{Activity, CallRecord, current_call};
 use crate::grpc::admission::Permit;
 use crate::grpc::context::GrpcContext;
 use crate::grpc::{status, wire};
-use availability::CLIENT_API_VERSION;
+use availability::{CLIENT_API_VERSION, Rejection};
 use bodies::{Interrupt, RequestBody, ResponseBody};
 use http::{HeaderMap, HeaderName, Request, Response};
 use observer::{Call, Observer};
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::error::Error;
-use rusd_cluster::lifecycle::{CallKind, Lifecycle};
+use rusd_cluster::lifecycle::{Availability, CallKind, Lifecycle};
+use rusd_cluster::self_join::JoinPhase;
 use rusd_pb::methods::{self, Kind, Lookup, Method};
+use rusd_transport::disconnect::Disconnect;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -72,17 +74,27 @@ pub async fn intercept<B, F: Future<Output = Response<Body>>>(
         Err(rejection) => return *rejection,
     };
     let (method, kind) = (head.method, availability::kind_of(head.method));
-    let lifecycle = availability::lifecycle_for(node.state(), kind).await;
-    if let Err(status) = check(context, method, kind, lifecycle, request.headers()) {
+    let lifecycle = availability::lifecycle_for(node.state(), kind, request.headers()).await;
+    let rejection = (lifecycle.availability() != Availability::Serving)
+        .then(|| Rejection::new(lifecycle, request.headers()));
+    let marked = |mut response| {
+        rejection.inspect(|rejection| rejection.mark(&mut response));
+        response
+    };
+    let admitted = rejection.map_or(Ok(()), |rejection| {
+        availability::admit(context, lifecycle, method, &mut request, rejection)
+    });
+    if let Err(status) = admitted.and_then(|()| check(context, method, request.headers())) {
         options.observer.refused(method, status.code());
         let (activity, peer) = (options.activity.clone(), request.extensions().get());
         let record = CallRecord::new(activity, method, peer, SystemClock.now());
         record.end(status.code(), || status.clone());
-        return reject(status);
+        return marked(reject(status));
     }
     credentials::attach(&mut request, method, context.enabled_auth().is_some());
     let mut interrupts: Vec<Interrupt> = Vec::new();
-    if method.kind != Kind::Unary {
+    // A watch ends itself: see `watch_interrupt`.
+    if method.kind != Kind::Unary && method.service != "etcdserverpb.Watch" {
         if requires_leader(request.headers()) {
             interrupts.push(Box::pin(leader_lost(node.clone(), options.election_timeout)));
         }
@@ -91,7 +103,22 @@ pub async fn intercept<B, F: Future<Output = Response<Body>>>(
     head.trace = options.tracer.as_ref().map(|tracer| tracer.coming(&request));
     head.activity = Some(&options.activity).filter(|it| it.records_calls()).cloned();
     let observer = options.observer.clone();
-    run_call(head, observer, context.message_bytes_max(), interrupts, request, serve).await
+    marked(run_call(head, observer, context.message_bytes_max(), interrupts, request, serve).await)
+}
+
+/// Yields the status that ends a watch stream. Its handler polls this, since it has to tell the
+/// watchers where to resume first.
+pub(crate) fn watch_interrupt(context: &GrpcContext, headers: &HeaderMap) -> Interrupt {
+    let (node, election_timeout) = (context.node.clone(), context.options.election_timeout);
+    let requires_leader = requires_leader(headers);
+    Box::pin(async move {
+        tokio::select! {
+            biased;
+            status = availability::interrupt(node.clone(), CallKind::Replicated) => status,
+            status = leader_lost(node.clone(), election_timeout), if requires_leader => status,
+            status = availability::long_stall(node), if requires_leader => status,
+        }
+    })
 }
 
 /// Passes a call to `serve`, counts its messages, and ends it at its deadline or by an interrupt.
@@ -105,6 +132,9 @@ pub async fn run_call<B, F: Future<Output = Response<Body>>>(
 ) -> Response<ResponseBody> {
     let CallHead { method, timeout, may_compress, trace, activity } = head;
     let deadline = timeout.map(|timeout| Instant::now() + timeout);
+    // etcd's Go client repeats any call that ends as DeadlineExceeded or Canceled before its own
+    // timer has fired (v3.5.17 `client/v3/retry_interceptor.go`). A write would be applied twice.
+    let is_go_write = may_write(method) && availability::is_go_client(request.headers());
     let call = Call::new(observer, method, trace, request.extensions().get(), activity);
     let request =
         request.map(|body| RequestBody::new(body, call.clone(), message_bytes_max, may_compress));
@@ -113,7 +143,12 @@ pub async fn run_call<B, F: Future<Output = Response<Body>>>(
         Some(deadline) => tokio::time::timeout_at(deadline, handler).await,
         None => Ok(handler.await),
     };
-    let mut response = served.unwrap_or_else(|_| Status::from(Error::DeadlineExceeded).into_http());
+    let mut response = served.unwrap_or_else(|_| match is_go_write {
+        true => Status::unavailable(Error::DeadlineExceeded.text()).into_http(),
+        false => Status::from(Error::DeadlineExceeded).into_http(),
+    });
+    // That client resets the stream itself when its time is up.
+    let deadline = deadline.filter(|_| !is_go_write);
     if let Some(code) = wire::end_in(response.headers_mut()) {
         call.ended_in(response.headers(), code);
         return response.map(ResponseBody::uncounted);
@@ -121,6 +156,9 @@ pub async fn run_call<B, F: Future<Output = Response<Body>>>(
     if let Some(permit) = response.extensions_mut().remove::<Permit>() {
         call.record().inspect(|record| record.begin_sending());
         response = permit.guard(response, deadline.map(Instant::into_std)).map(Body::new);
+        if is_go_write {
+            response.extensions_mut().insert(Disconnect::OnReset);
+        }
     }
     if let Some(deadline) = deadline {
         interrupts.push(Box::pin(async move {
@@ -131,9 +169,19 @@ pub async fn run_call<B, F: Future<Output = Response<Body>>>(
     response.map(|body| ResponseBody::new(body, call, interrupts))
 }
 
-/// The response to every call at a process that is no member of a cluster.
+/// Whether a call of this method can change the store.
+fn may_write(method: &Method) -> bool {
+    method.kind == Kind::Unary
+        && (method.name == "Txn" || availability::kind_of(method) == CallKind::Replicated)
+}
+
+/// The response to a call at a process that is no member of a cluster.
 pub(crate) fn reject_while_waiting(headers: &HeaderMap) -> Response<ResponseBody> {
-    reject(availability::joining_status(headers))
+    let joining = Lifecycle::default().with_join_phase(Some(JoinPhase::CatchingUp));
+    let rejection = Rejection::new(joining, headers);
+    let mut response = reject(rejection.status());
+    rejection.mark(&mut response);
+    response
 }
 
 fn reject(status: Status) -> Response<ResponseBody> {
@@ -142,24 +190,13 @@ fn reject(status: Status) -> Response<ResponseBody> {
     response.map(ResponseBody::uncounted)
 }
 
-/// Rejects a call that this member does not serve now. A learner also rejects a linearizable Range,
-/// which only its service can tell from a serializable one.
-fn check(
-    context: &GrpcContext,
-    method: &Method,
-    kind: CallKind,
-    lifecycle: Lifecycle,
-    headers: &HeaderMap,
-) -> Result<(), Status> {
-    if lifecycle.join_phase().is_some() && !availability::is_served_while_joining(method, lifecycle)
-    {
-        return Err(availability::joining_status(headers));
-    }
+/// The checks of etcd's interceptors. A learner also rejects a linearizable Range and a health
+/// check of the whole server, which only their services can recognise.
+fn check(context: &GrpcContext, method: &Method, headers: &HeaderMap) -> Result<(), Status> {
     let raft = context.node.raft_status();
     if raft.is_learner && !served_by_learner(method) {
         return Err(Error::NotSupportedForLearner.into());
     }
-    availability::admit(lifecycle, kind, headers)?;
     let version = headers.get(&CLIENT_API_VERSION).and_then(|value| value.to_str().ok());
     let kind = if method.kind == Kind::Unary { "unary" } else { "stream" };
     context.options.observer.client_request(kind, version.unwrap_or("unknown"));
@@ -174,7 +211,7 @@ fn served_by_learner(method: &Method) -> bool {
         (method.service, method.name),
         ("etcdserverpb.Maintenance", "Status" | "Snapshot")
             | ("etcdserverpb.KV", "Range")
-            | ("rusdpb.Stats" | "rusdpb.Monitor", _)
+            | ("rusdpb.Stats" | "rusdpb.Monitor" | "grpc.health.v1.Health", _)
     )
 }
 

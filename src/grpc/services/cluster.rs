@@ -3,7 +3,7 @@
 use super::RpcResult;
 use crate::grpc::activity::current_call;
 use crate::grpc::context::GrpcContext;
-use crate::grpc::middleware::credentials;
+use crate::grpc::middleware::{availability, credentials};
 use rusd_base::error::Error;
 use rusd_base::ids::MemberId;
 use rusd_base::url::{self, Url};
@@ -61,6 +61,7 @@ impl rpc::cluster_server::Cluster for Service {
         request: Request<rpc::MemberListRequest>,
     ) -> RpcResult<rpc::MemberListResponse> {
         if request.get_ref().linearizable {
+            availability::require_log(&request)?;
             self.0.read_index().await?;
         }
         self.0.permit_user(&credentials::of(&request)).await?;

@@ -1,7 +1,9 @@
 //! The Election service: a key with a proposal for each candidate, the oldest one leads (etcd
 //! v3.5.17 `server/etcdserver/api/v3election`, `client/v3/concurrency/election.go`).
 
-use super::local_client::{Caller, Gone, by_creation, end_of, key_of, outliving, prefix_of, row};
+use super::local_client::{
+    Caller, Gone, by_creation, cancelled, end_of, key_of, outliving, prefix_of, row,
+};
 use super::{RpcResult, RpcStream};
 use crate::actors::handle::watch::{Notice, Watching};
 use crate::grpc::context::GrpcContext;
@@ -91,45 +93,54 @@ impl electionpb::election_server::Election for Service {
     }
 }
 
-/// A caller that goes away while it waits, or before it is told that it was elected, resigns.
+/// Queues the candidate's key, and waits until it is the oldest. A caller that goes away resigns
+/// under the same conditions under which a Lock gives up its key.
 async fn campaign(
     caller: Caller,
     request: electionpb::CampaignRequest,
     mut gone: Gone,
 ) -> Result<electionpb::CampaignResponse, Status> {
+    caller.await_disk().await?;
     let lease = caller.session(request.lease).await?;
     let prefix = prefix_of(&request.name);
     let key = key_of(&prefix, lease);
-    let value = request.value;
-    let put = rpc::PutRequest { key: key.clone(), value: value.clone(), lease, ..<_>::default() };
-    let own = rpc::RangeRequest { key: key.clone(), ..Default::default() };
-    let (stand, find) = (vec![Op::RequestPut(put)], vec![Op::RequestRange(own)]);
-    let response = caller.txn_if_created(&key, 0, stand, find).await?;
-    let header = response.header.unwrap_or_default();
-    let mut rev = header.revision;
-    let new = response.succeeded;
-    if let Some(own) = if new { None } else { row(&response, 0)? } {
-        rev = own.create_revision;
-        if own.value != value
-            && let Err(status) = proclaim(&caller, &key, rev, value, lease).await
-        {
-            let _ = caller.release(&key, rev).await;
-            return Err(status);
-        }
-    }
-    let waited = tokio::select! {
-        waited = caller.wait_deletes(&prefix, rev - 1) => waited,
-        () = gone.wait() => Err(Status::cancelled("context canceled")),
+    let (header, rev) = tokio::select! {
+        biased;
+        () = gone.wait(), if request.lease != 0 => return Err(cancelled()),
+        queued = queue_candidate(&caller, &key, &request.value, lease) => queued?,
     };
-    // One whose wait failed otherwise stays a candidate, as in etcd.
-    if gone.already() && (new || waited.is_err()) {
-        // If this fails too, the key ends with its lease.
-        let _ = caller.release(&key, rev).await;
-    }
-    waited?;
+    let wait = caller.through_stalls(|| caller.wait_deletes(&prefix, rev - 1));
+    // One whose wait has failed stays a candidate, as in etcd.
+    caller.wait_in_queue((&key, rev), &mut gone, wait).await??;
     // etcd's header is that of the candidature, not of the election.
     let leader = electionpb::LeaderKey { name: request.name, key, rev, lease };
     Ok(electionpb::CampaignResponse { header: Some(header), leader: Some(leader) })
+}
+
+/// Creates the candidate's key or updates its value. Returns a header and its create revision.
+async fn queue_candidate(
+    caller: &Caller,
+    key: &Bytes,
+    value: &Bytes,
+    lease: i64,
+) -> Result<(rpc::ResponseHeader, i64), Status> {
+    let create_or_get = || {
+        let put =
+            rpc::PutRequest { key: key.clone(), value: value.clone(), lease, ..<_>::default() };
+        let own = rpc::RangeRequest { key: key.clone(), ..Default::default() };
+        caller.txn_if_created(key, 0, vec![Op::RequestPut(put)], vec![Op::RequestRange(own)])
+    };
+    let response = caller.through_stalls(create_or_get).await?;
+    let header = response.header.unwrap_or_default();
+    let Some(own) = row(&response, 0)? else { return Ok((header, header.revision)) };
+    let update = || proclaim(caller, key, own.create_revision, value.clone(), lease);
+    if own.value != value
+        && let Err(status) = caller.through_stalls(update).await
+    {
+        let _ = caller.release(key, own.create_revision).await;
+        return Err(status);
+    }
+    Ok((header, own.create_revision))
 }
 
 /// A new value for the leader that `rev` created.

@@ -7,7 +7,7 @@ use crate::grpc::activity::current_call;
 use crate::grpc::activity::slow_read::{SlowRead, timed};
 use crate::grpc::admission::{CHUNK_BYTES, Flow, Permit};
 use crate::grpc::context::GrpcContext;
-use crate::grpc::middleware::credentials;
+use crate::grpc::middleware::{availability, credentials};
 use crate::grpc::streaming::{large_response, range_stream};
 use crate::grpc::{validate, wire};
 use prost::Message as _;
@@ -53,6 +53,9 @@ impl Client {
 #[tonic::async_trait]
 impl rpc::kv_server::Kv for Service {
     async fn range(&self, request: Request<rpc::RangeRequest>) -> RpcResult<rpc::RangeResponse> {
+        if !request.get_ref().serializable {
+            availability::require_log(&request)?;
+        }
         let (client, request) = Client::split(request);
         // The length of a compressed message precedes it, so all of it is in memory.
         let delivery = match client.wants_gzip {
@@ -77,6 +80,9 @@ impl rpc::kv_server::Kv for Service {
         &self,
         request: Request<rpc::RangeRequest>,
     ) -> RpcResult<Self::RangeStreamStream> {
+        if !request.get_ref().serializable {
+            availability::require_log(&request)?;
+        }
         let (client, request) = Client::split(request);
         record_key("range", &request.key, &request.range_end);
         validate::range_stream(&request)?;
@@ -153,6 +159,9 @@ impl rpc::kv_server::Kv for Service {
     }
 
     async fn txn(&self, request: Request<rpc::TxnRequest>) -> RpcResult<rpc::TxnResponse> {
+        if !validate::is_serializable(request.get_ref()) {
+            availability::require_log(&request)?;
+        }
         let (client, request) = Client::split(request);
         let (response, permit) = self.execute_txn(&client, request).await?;
         large_response::buffered(response, permit, client.wants_gzip)

@@ -6,7 +6,7 @@ use super::{kv, lease};
 use crate::actors::handle::watch::{Notice, Watching};
 use crate::grpc::activity::current_call;
 use crate::grpc::context::GrpcContext;
-use crate::grpc::middleware::credentials;
+use crate::grpc::middleware::{availability::STALL_WAIT_MAX, credentials};
 use bytes::Bytes;
 use prost::Message as _;
 use rpc::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -16,7 +16,7 @@ use rpc::range_request::{SortOrder, SortTarget};
 use rpc::request_op::Request as Op;
 use rpc::response_op::Response as OpResponse;
 use rusd_base::error::Error;
-use rusd_cluster::lifecycle::CallKind;
+use rusd_cluster::lifecycle::Availability;
 use rusd_mvcc::{Listed, RangeDelivery, Reader, watch::Spec};
 use rusd_pb::etcdserverpb as rpc;
 use rusd_pb::mvccpb::KeyValue;
@@ -40,12 +40,19 @@ impl Gone {
     /// Resolves then.
     pub(super) async fn wait(&mut self) {
         // Nothing is ever sent: the other end is only dropped.
-        let _ = (&mut self.0).await;
+        if !self.already() {
+            let _ = (&mut self.0).await;
+        }
     }
 
     pub(super) fn already(&mut self) -> bool {
         !matches!(self.0.try_recv(), Err(oneshot::error::TryRecvError::Empty))
     }
+}
+
+/// The status of a call whose client has gone.
+pub(super) fn cancelled() -> Status {
+    Status::cancelled("context canceled")
 }
 
 /// Runs work that has to tidy up after itself when its caller goes away in the middle.
@@ -91,6 +98,60 @@ impl Caller {
         let request = self.request(rpc::LeaseGrantRequest { ttl: SESSION_TTL, id: 0 });
         let granted = lease::Service(self.context.clone()).lease_grant(request).await;
         Ok(granted.map_err(through_client)?.into_inner().id)
+    }
+
+    /// Holds a new Lock or Campaign while the member is slow, and fails after [`STALL_WAIT_MAX`].
+    /// The others would commit its key at once, and it would stay if the call then failed.
+    pub(super) async fn await_disk(&self) -> Result<(), Status> {
+        let recovered = self.context.node.state().lifecycle.stall_ended();
+        let waited = tokio::time::timeout(STALL_WAIT_MAX, recovered).await;
+        waited.map_err(|_| through_client(Error::Timeout.into()))
+    }
+
+    /// Runs an idempotent step of a Lock or Campaign, and repeats it once after each stall or
+    /// leader change that has failed it. The caller's key is in the queue meanwhile, so the call
+    /// must last for as long as its client waits.
+    pub(super) async fn through_stalls<T, F>(&self, step: impl Fn() -> F) -> Result<T, Status>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
+        let lifecycle = &self.context.node.state().lifecycle;
+        loop {
+            match step().await {
+                Err(_) if lifecycle.is(Availability::Slow) => {}
+                Err(status) if status.message() == Error::LeaderChanged.text() => {}
+                result => return result,
+            }
+            lifecycle.stall_ended().await;
+        }
+    }
+
+    /// Runs `wait` until the caller or the member goes away. It then deletes the caller's key at
+    /// once or never, since a retry at another member may soon hold that key. A key that stays ends
+    /// with its lease, as after a crash of etcd.
+    ///
+    /// The outer error is such an interruption, and the inner result that of `wait`.
+    pub(super) async fn wait_in_queue<T>(
+        &self,
+        (key, create_revision): (&[u8], i64),
+        gone: &mut Gone,
+        wait: impl Future<Output = Result<T, Status>>,
+    ) -> Result<Result<T, Status>, Status> {
+        let lifecycle = &self.context.node.state().lifecycle;
+        let shutdown_guard = tokio::select! {
+            biased;
+            () = gone.wait() => None,
+            () = lifecycle.wait_for(|now| now.availability() == Availability::Gone) => {
+                return Err(Error::Unhealthy.into());
+            }
+            result = wait => return Ok(result),
+            guard = lifecycle.stopping() => Some(guard),
+        };
+        let _ = self.release(key, create_revision).await;
+        drop(shutdown_guard);
+        // At a shutdown the call ends with its connection.
+        gone.wait().await;
+        Err(cancelled())
     }
 
     /// Runs `success` if `key` was created at `create_revision` (0: does not exist), else
@@ -193,17 +254,9 @@ impl Caller {
         let mut watching = self.open_watch();
         watching.create(0, revision, Spec::new(key, &[], true, false));
         loop {
-            let notice = tokio::select! {
-                notice = watching.next() => notice,
-                () = self.context.node.state().lifecycle.stops_serving(CallKind::Replicated) => {
-                    return Err(Error::Unhealthy.into());
-                }
-            };
-            match notice {
-                Some(Notice::Events(_)) => return Ok(()),
-                Some(Notice::Compacted { .. }) => {
-                    return Err(through_client(Status::from(Error::Compacted)));
-                }
+            match watching.next().await {
+                // After a snapshot from the leader, only another read tells what became of the key.
+                Some(Notice::Events(_) | Notice::Compacted { .. }) => return Ok(()),
                 Some(_) => {}
                 None => return Err(through_client(Status::from(Error::Stopped))),
             }

@@ -2,7 +2,9 @@
 //! `server/etcdserver/api/v3lock`, `client/v3/concurrency/mutex.go`).
 
 use super::RpcResult;
-use super::local_client::{Caller, Gone, by_creation, key_of, outliving, prefix_of, row};
+use super::local_client::{
+    Caller, Gone, by_creation, cancelled, key_of, outliving, prefix_of, row,
+};
 use crate::grpc::context::GrpcContext;
 use bytes::Bytes;
 use rpc::range_request::SortOrder;
@@ -35,29 +37,33 @@ impl lockpb::lock_server::Lock for Service {
     }
 }
 
-/// A caller that goes away leaves no key behind that it made.
+/// Queues the caller's key, and waits until it is the oldest. If the caller goes away while the key
+/// is being written, it stays, as in etcd: by the time that it could be deleted, a retry may hold
+/// it. Only a lease that this call has granted is known to nobody else.
 async fn lock(
     caller: Caller,
     request: lockpb::LockRequest,
     mut gone: Gone,
 ) -> Result<lockpb::LockResponse, Status> {
+    caller.await_disk().await?;
     let lease = caller.session(request.lease).await?;
     let prefix = prefix_of(&request.name);
     let key = key_of(&prefix, lease);
-    let place = enter(&caller, &prefix, &key, lease).await?;
-    let answer = if place.first {
-        Ok(place.header)
-    } else {
-        tokio::select! {
-            header = turn(&caller, &prefix, &key, place.created) => header,
-            () = gone.wait() => Err(Status::cancelled("context canceled")),
-        }
+    let place = tokio::select! {
+        biased;
+        () = gone.wait(), if request.lease != 0 => return Err(cancelled()),
+        place = caller.through_stalls(|| enter(&caller, &prefix, &key, lease)) => place?,
     };
-    if answer.is_err() || gone.already() && place.new {
+    if place.first && (request.lease != 0 || !gone.already()) {
+        return Ok(lockpb::LockResponse { header: Some(place.header), key });
+    }
+    let wait = caller.through_stalls(|| turn(&caller, &prefix, &key, place.created));
+    let header = caller.wait_in_queue((&key, place.created), &mut gone, wait).await?;
+    if header.is_err() {
         // If this fails too, the key ends with its lease.
         let _ = caller.release(&key, place.created).await;
     }
-    Ok(lockpb::LockResponse { header: Some(answer?), key })
+    Ok(lockpb::LockResponse { header: Some(header?), key })
 }
 
 /// A place among those who want the lock.
@@ -65,8 +71,6 @@ struct Turn {
     header: rpc::ResponseHeader,
     /// Revision that created its key.
     created: i64,
-    /// The key was not there before.
-    new: bool,
     /// Nobody is before it.
     first: bool,
 }
@@ -83,7 +87,7 @@ async fn enter(caller: &Caller, prefix: &[u8], key: &Bytes, lease: i64) -> Resul
     let own = if new { None } else { row(&response, 0)? };
     let created = own.map_or(header.revision, |own| own.create_revision);
     let first = row(&response, 1)?.is_none_or(|owner| owner.create_revision == created);
-    Ok(Turn { header, created, new, first })
+    Ok(Turn { header, created, first })
 }
 
 /// Waits for all who were there before, and makes sure that the own key still is.

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use futures_util::Stream;
 use hyper::body::Incoming;
 use rusd_base::clock::{Clock as _, SystemClock};
-use rusd_cluster::lifecycle::Lifecycle;
+use rusd_cluster::lifecycle::{Availability, Lifecycle, State};
 use rusd_obs::metrics::metrics;
 use rusd_pb::etcdserverpb::{
     auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer,
@@ -113,6 +113,18 @@ impl Services {
         }
     }
 
+    /// Whether the member is to look to clients as if it had exited.
+    pub(crate) fn is_gone(&self) -> bool {
+        self.0.context.node.state().lifecycle.is(Availability::Gone)
+    }
+
+    /// Whether the member is gone for every call to the gRPC `path`.
+    pub(crate) fn is_gone_for(&self, path: &str) -> bool {
+        let lifecycle = self.0.context.node.state().lifecycle.get();
+        let Lookup::Found(method) = methods::find(path) else { return false };
+        self.is_gone() && !middleware::availability::serves(lifecycle, method)
+    }
+
     pub(crate) fn admission(&self) -> &Arc<Admission> {
         self.0.context.admission()
     }
@@ -174,6 +186,10 @@ impl port::Calls for Services {
 
     fn receive_windows(&self) -> ReceiveWindows {
         self.admission().receive_windows()
+    }
+
+    fn is_slow(&self) -> bool {
+        self.0.context.node.state().lifecycle.get().is(State::DiskStalled)
     }
 
     async fn redirects(&self) {

@@ -2,14 +2,16 @@
 //! responses.
 
 use super::{RpcResult, RpcStream, next_request};
+use crate::actors::handle::ShutdownGuard;
 use crate::actors::handle::auth::Credentials;
 use crate::actors::handle::watch::{EVERY_WATCHER, Notice, Watching};
 use crate::grpc::activity::current_call;
 use crate::grpc::context::GrpcContext;
-use crate::grpc::middleware::credentials;
+use crate::grpc::middleware::{self, bodies::Interrupt, credentials};
 use crate::grpc::status;
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::future::{BoxFuture, Fuse};
+use futures_util::{FutureExt as _, stream};
 use prost::Message as _;
 use rpc::watch_create_request::FilterType;
 use rpc::watch_request::RequestUnion;
@@ -20,6 +22,7 @@ use rusd_base::{release, threads};
 use rusd_mvcc::watch::{Delivery, Event, Item, Spec};
 use rusd_obs::metrics::metrics;
 use rusd_pb::etcdserverpb::{self as rpc, WatchCreateRequest};
+use rusd_pb::wire::MEMBER_STATE;
 use rusd_state::auth::{Access, AuthState, Caller};
 use rusd_stats::Client;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -75,6 +78,8 @@ struct Watcher {
     /// The revision from which the client would resume on another stream. 0 for a watcher from
     /// "now" that has had no response since its creation.
     resume_revision: i64,
+    /// The revision in its "created" response.
+    created_revision: i64,
 }
 
 impl Watcher {
@@ -109,6 +114,14 @@ struct ServerWatchStream {
     denied: BTreeSet<i64>,
     /// The client as WatchHub knows it.
     client: Client,
+    /// Yields the status with which the member ends the stream.
+    interrupt: Interrupt,
+    /// That status, while WatchHub's last responses are passed on.
+    draining: Option<Status>,
+    /// Completes when the process begins to shut down.
+    stopping: Fuse<BoxFuture<'static, ShutdownGuard>>,
+    /// Keeps the process up while the last progress notifications are on their way.
+    shutdown_guard: Option<ShutdownGuard>,
     /// Ends the stream once `ready` is sent.
     end: Option<Status>,
 }
@@ -120,7 +133,13 @@ impl ServerWatchStream {
         let mut progress_ticks = tokio::time::interval(period);
         progress_ticks.reset();
         progress_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let node = context.node.clone();
+        let stopping = async move { node.state().lifecycle.stopping().await };
         Self {
+            interrupt: middleware::watch_interrupt(&context, request.metadata().as_ref()),
+            draining: None,
+            shutdown_guard: None,
+            stopping: stopping.boxed().fuse(),
             credentials: credentials::of(&request),
             auth_changes: context.node.auth().map(|auth| auth.changes()),
             denied: BTreeSet::new(),
@@ -157,6 +176,10 @@ impl ServerWatchStream {
                 self.queue_events(item).await?;
                 continue;
             }
+            if self.draining.is_some() {
+                self.drain().await;
+                continue;
+            }
             let has_capacity = self.in_flight.max(self.creating.len()) < WATCH_REQUESTS_MAX;
             tokio::select! {
                 message = self.hub.next() => self.handle_message(message.ok_or(Error::Stopped)?),
@@ -166,8 +189,51 @@ impl ServerWatchStream {
                 },
                 Some(()) = changed(&mut self.auth_changes) => {}
                 _ = self.progress_ticks.tick() => self.request_progress(),
+                status = &mut self.interrupt => self.begin_draining(status),
+                guard = &mut self.stopping => {
+                    let count = self.advance_watchers(self.context.reads.reader.compact_revision());
+                    self.shutdown_guard = (count > 0).then_some(guard);
+                }
             }
         }
+    }
+
+    /// Prepares the end of the stream, so that every synced watcher can resume at another member.
+    fn begin_draining(&mut self, status: Status) {
+        let reader = &self.context.reads.reader;
+        // A member that has fallen behind does not know how far the others have compacted. Where
+        // etcd ends the stream too, only a watcher that is sure to need it gets an extra response.
+        self.advance_watchers(match status.metadata().contains_key(MEMBER_STATE) {
+            true => reader.revision() + 1,
+            false => reader.compact_revision(),
+        });
+        // WatchHub responds in order, so its response to this comes after those notifications.
+        self.hub.progress();
+        self.in_flight += 1;
+        self.draining = Some(status);
+    }
+
+    /// Handles WatchHub's next message, and ends the stream after the last that is due.
+    async fn drain(&mut self) {
+        match tokio::time::timeout(LAST_PROGRESS_TIMEOUT, self.hub.next()).await {
+            Ok(Some(message)) => self.handle_message(message),
+            _ => self.in_flight = 0,
+        }
+        self.end = self.draining.take_if(|_| self.in_flight == 0);
+    }
+
+    /// Requests a progress notification for each watcher that would resume below `revision`.
+    /// WatchHub sends it after the watcher's events, and only if it is synced. Returns their count.
+    fn advance_watchers(&self, revision: i64) -> usize {
+        // A store that differs from the others' may have missed events.
+        if self.context.node.state().store.has_diverged() {
+            return 0;
+        }
+        let behind = self.watchers.iter().filter(|(_, watcher)| match watcher.resume_revision {
+            0 => watcher.created_revision < revision,
+            resume_revision => resume_revision < revision,
+        });
+        behind.inspect(|(id, _)| self.hub.progress_of(**id)).count()
     }
 
     async fn handle_request(&mut self, request: rpc::WatchRequest) {
@@ -201,6 +267,7 @@ impl ServerWatchStream {
             fragment: create.fragment,
             is_progress_due: create.progress_notify.then_some(true),
             resume_revision: create.start_revision.max(0),
+            created_revision: 0,
         };
         let identity = self.context.authorize(&self.credentials, |auth, caller| {
             watcher.permit(&auth.view.state(), caller)
@@ -229,7 +296,7 @@ impl ServerWatchStream {
         match message {
             Notice::Created { id, revision } => {
                 self.in_flight -= 1;
-                let Some(Ok(watcher)) = self.creating.pop_front() else {
+                let Some(Ok(mut watcher)) = self.creating.pop_front() else {
                     unreachable!("WatchHub responds in order");
                 };
                 match id {
@@ -240,6 +307,7 @@ impl ServerWatchStream {
                         {
                             changes.mark_changed();
                         }
+                        watcher.created_revision = revision;
                         self.watchers.insert(id, Box::new(watcher));
                         self.queue(revision, id).created = true;
                     }

@@ -71,6 +71,7 @@ async fn full_leader_stands_by_while_the_others_write_and_catches_up() {
         assert!(passes(&all[other], "/health").await);
         assert_eq!(all[other].alarm(AlarmAction::Get, 0, 0).await, []);
     }
+    assert!(events.message().await.unwrap().unwrap().events.is_empty(), "its last progress");
     assert_eq!(events.message().await.unwrap_err().code(), Code::Unavailable);
     assert_eq!(all[full].put("k", "v").await.unwrap_err().code(), Code::Unavailable);
     assert_alive_but_not_ready(&all[full]).await;

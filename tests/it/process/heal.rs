@@ -51,8 +51,10 @@ async fn is_whole(all: &[Member], healed: usize) {
 #[tokio::test]
 async fn an_outvoted_store_serves_nobody_even_after_a_start_and_its_member_votes() {
     let mut all = with_first(3, &format!("{PLANT};snap-receive=return(EIO)")).await;
+    let mut events = super::watch::watch(&all[0], 0).await;
     put(&all[1]).await;
     all[0].logged("failed to get another member's store").await;
+    events.message().await.expect_err("a store that has diverged announces no progress");
     let read = rpc::RangeRequest { key: "key".into(), serializable: true, ..Default::default() };
     assert_eq!(all[0].kv().range(read).await.unwrap_err().code(), tonic::Code::Unavailable);
     all[2].kill();

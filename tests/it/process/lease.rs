@@ -27,7 +27,7 @@ fn key(id: i64) -> String {
 }
 
 /// Renews once, on a stream of its own: the TTL told, 0 for a lease that is gone.
-async fn renew(member: &Member, id: i64) -> Result<i64, tonic::Status> {
+pub(super) async fn renew(member: &Member, id: i64) -> Result<i64, tonic::Status> {
     let request = tokio_stream::iter([rpc::LeaseKeepAliveRequest { id }]);
     let mut answers = member.lease().lease_keep_alive(request).await?.into_inner();
     let answer = answers.message().await?;

@@ -1,20 +1,27 @@
 //! What clients, probes and operators get from a member that cannot serve.
 
 use super::daemon::{Member, leader, members, roles};
-use super::watch::watch;
 use rusd::pb::etcdserverpb as rpc;
+use rusd::pb::health::{
+    HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
+};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::{Code, Request, Status};
 
 /// The failpoint holds for as long as this file exists.
-fn switch(member: &Member) -> PathBuf {
+pub(super) fn switch(member: &Member) -> PathBuf {
     member.data_dir().with_extension("fault")
 }
 
 async fn cluster(failpoint: &str, action: &str) -> Vec<Member> {
-    let mut all = members(3, &[]);
+    cluster_with(&[], failpoint, action).await
+}
+
+/// Three members, each with a [`switch`] for the failpoint.
+pub(super) async fn cluster_with(flags: &[&str], failpoint: &str, action: &str) -> Vec<Member> {
+    let mut all = members(3, flags);
     for member in &mut all {
         member.start(&format!("{failpoint}=return({action} {})", switch(member).display()));
     }
@@ -24,19 +31,37 @@ async fn cluster(failpoint: &str, action: &str) -> Vec<Member> {
     all
 }
 
-async fn enters(member: &Member, state: &str) {
+pub(super) async fn enters(member: &Member, state: &str) {
     member.measures(&format!("rusd_member_state{{state=\"{state}\"}}"), "1").await;
 }
 
-/// A put as etcd's Go client sends it.
+/// A request as etcd's Go client sends it.
+pub(super) fn from_go<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert("client-api-version", "3.5".parse().unwrap());
+    request
+}
+
 async fn go_put(member: &Member) -> Result<(), Status> {
-    let mut put = Request::new(rpc::PutRequest { key: "go".into(), ..Default::default() });
-    put.metadata_mut().insert("client-api-version", "3.5".parse().unwrap());
-    member.kv().put(put).await.map(drop)
+    let put = rpc::PutRequest { key: "go".into(), ..Default::default() };
+    member.kv().put(from_go(put)).await.map(drop)
+}
+
+pub(super) async fn health(member: &Member, service: &str) -> ServingStatus {
+    let request = HealthCheckRequest { service: service.to_owned() };
+    HealthClient::new(member.channel()).check(request).await.unwrap().into_inner().status()
+}
+
+/// A transaction with one serializable range, as etcd's Go client sends it.
+pub(super) async fn serializable_txn(member: &Member) -> Result<(), Status> {
+    let range = rpc::RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
+    let request = Some(rpc::request_op::Request::RequestRange(range));
+    let txn = rpc::TxnRequest { success: vec![rpc::RequestOp { request }], ..Default::default() };
+    member.kv().txn(from_go(txn)).await.map(drop)
 }
 
 async fn snapshot(member: &Member) -> Result<(), Status> {
-    let stream = member.maintenance().snapshot(rpc::SnapshotRequest {}).await?;
+    let stream = member.maintenance().snapshot(from_go(rpc::SnapshotRequest {})).await?;
     stream.into_inner().message().await.map(drop)
 }
 
@@ -57,7 +82,7 @@ async fn assert_out_of_the_way(member: &Member, state: &str, why: &str) {
     assert_eq!(rejected.code(), Code::Unavailable);
     assert_eq!(rejected.message(), "there is no connection available");
     assert_eq!(rejected.metadata().get("rusd-member-state").unwrap(), state);
-    assert_eq!(member.put("k", "v").await.unwrap_err().message(), "etcdserver: unhealthy cluster");
+    assert_eq!(health(member, "liveness").await, ServingStatus::Serving);
     assert_eq!(snapshot(member).await.unwrap_err().code(), Code::Unavailable);
     assert!(settings_delay(member).await >= Duration::from_millis(400));
 
@@ -81,18 +106,15 @@ async fn full_member_redirects_clients_and_gives_a_snapshot_only_without_a_quoru
 }
 
 #[tokio::test]
-async fn member_whose_disk_hangs_ends_watches_and_redirects_until_it_has_caught_up() {
+async fn member_whose_disk_hangs_redirects_go_clients_until_it_has_caught_up() {
     let all = cluster("wal-sync", "hang").await;
     let [at, _, hung] = roles(&all).await;
-    let mut events = watch(&all[hung], 0).await;
     std::fs::write(switch(&all[hung]), "").unwrap();
     all[at].put("other", "v").await.unwrap();
-    let ended = tokio::time::timeout(Duration::from_secs(20), events.message()).await;
-    assert_eq!(ended.expect("the watch stays silent").unwrap_err().code(), Code::Unavailable);
     assert_out_of_the_way(&all[hung], "disk-stalled", "does not finish a write").await;
 
     std::fs::remove_file(switch(&all[hung])).unwrap();
-    all[hung].ready().await;
+    enters(&all[hung], "serving").await;
     go_put(&all[hung]).await.unwrap();
     assert!(all[hung].log().contains("slow fdatasync"));
 }
@@ -103,13 +125,15 @@ async fn members_keep_their_clients_while_all_disks_hang() {
     all.iter().for_each(|member| std::fs::write(switch(member), "").unwrap());
     let release = async {
         tokio::time::sleep(Duration::from_secs(3)).await;
-        all.iter().for_each(|member| std::fs::remove_file(switch(member)).unwrap());
+        for member in &all {
+            std::fs::remove_file(switch(member)).unwrap();
+            tokio::time::sleep(Duration::from_millis(300)).await;
+        }
     };
     let (first, second, ()) = tokio::join!(go_put(&all[0]), go_put(&all[1]), release);
     first.and(second).unwrap();
     let stalled = all.iter().filter(|member| member.log().contains("not serving clients"));
-    // The last disk to come back may be outrun for a moment.
-    assert!(stalled.count() <= 1);
+    assert_eq!(stalled.count(), 0);
 }
 
 #[tokio::test]
@@ -124,6 +148,7 @@ async fn leader_whose_disk_hangs_again_transfers_leadership_again() {
         all[a].until("replaced", is_replaced).await;
         std::fs::remove_file(switch(&all[hung])).unwrap();
         all[hung].ready().await;
+        enters(&all[hung], "serving").await;
         let mut successor = all[leader(&all, &[a, b]).await].maintenance();
         successor.move_leader(rpc::MoveLeaderRequest { target_id }).await.unwrap();
     }

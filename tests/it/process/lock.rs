@@ -15,20 +15,20 @@ const WIN: Duration = Duration::from_secs(1);
 /// Leases that end only when they are revoked.
 const LONG: i64 = 600;
 
-async fn revoke(member: &Member, id: i64) {
+pub(super) async fn revoke(member: &Member, id: i64) {
     member.lease().lease_revoke(rpc::LeaseRevokeRequest { id }).await.unwrap();
 }
 
 type Locking = JoinHandle<Result<Response<lockpb::LockResponse>, Status>>;
 
-fn lock(member: &Member, lease: i64) -> Locking {
+pub(super) fn lock(member: &Member, lease: i64) -> Locking {
     let mut lock = member.lock();
     let request = lockpb::LockRequest { name: "lock".into(), lease };
     tokio::spawn(async move { lock.lock(request).await })
 }
 
 /// Waits until the keys below `lock/` are those of these leases.
-async fn holds(member: &Member, leases: &[i64]) {
+pub(super) async fn holds(member: &Member, leases: &[i64]) {
     let wanted: Vec<String> = leases.iter().map(|lease| format!("lock/{lease:x}")).collect();
     let held = async || read(member, "lock/").await.iter().map(|kv| &kv.key).eq(&wanted);
     member.until(&format!("held by {wanted:?}"), held).await;
@@ -95,8 +95,22 @@ async fn lock_calls_that_end_early_leave_no_key() {
     last.await.unwrap().unwrap();
 }
 
+#[tokio::test]
+async fn lock_waiter_leaves_no_key_when_its_member_is_stopped() {
+    let mut all = cluster(3, "").await;
+    let [at, _, stopped] = roles(&all).await;
+    all[at].grant(1, LONG).await;
+    all[at].grant(2, LONG).await;
+    lock(&all[at], 1).await.unwrap().unwrap();
+    let waiter = lock(&all[stopped], 2);
+    all[stopped].measures("etcd_debugging_mvcc_watcher_total", "1").await;
+    all[stopped].stop().await;
+    waiter.await.unwrap().unwrap_err();
+    holds(&all[at], &[1]).await;
+}
+
 /// Waits until there are so many keys.
-async fn has(member: &Member, prefix: &str, count: usize) {
+pub(super) async fn has(member: &Member, prefix: &str, count: usize) {
     let found = async || read(member, prefix).await.len() == count;
     member.until(&format!("{count} keys"), found).await;
 }

@@ -1,4 +1,5 @@
 //! A lease lives at least as long as its owner was told, and expires once nobody renews it.
+//! However slow a leader is, it does not expire a lease whose renewal has reached it in time.
 
 use super::Check;
 use std::collections::BTreeMap;
@@ -7,6 +8,8 @@ struct Lease {
     ttl: u64,
     /// When it was granted or, so that a quorum knew, renewed, in microseconds.
     since: u64,
+    /// By term: when the last timely renewal reached that leader, whatever its response.
+    arrivals: BTreeMap<u64, u64>,
 }
 
 #[derive(Default)]
@@ -25,13 +28,33 @@ impl Leases {
     /// The first time that a grant is applied; the TTL in seconds.
     pub fn granted(&mut self, id: i64, ttl: i64, now: u64) {
         let ttl = u64::try_from(ttl).unwrap_or(0) * 1_000_000;
-        self.leases.insert(id, Lease { ttl, since: now });
+        self.leases.insert(id, Lease { ttl, since: now, arrivals: BTreeMap::new() });
     }
 
     /// A renewal that began at `since` was acknowledged.
     pub fn renewed(&mut self, id: i64, since: u64) {
         if let Some(lease) = self.leases.get_mut(&id) {
             lease.since = lease.since.max(since);
+        }
+    }
+
+    /// A renewal reaches the leader of `term`.
+    pub fn renewal_arrived(&mut self, id: i64, term: u64, now: u64) {
+        let Some(lease) = self.leases.get_mut(&id) else { return };
+        let since = lease.arrivals.get(&term).map_or(lease.since, |at| lease.since.max(*at));
+        if now + self.jumped < since + lease.ttl && !self.first_ends.contains_key(&id) {
+            lease.arrivals.insert(term, now);
+        }
+    }
+
+    /// The first time that an expiry by the leader of `term` is applied.
+    pub fn expired_by(&self, id: i64, term: u64, now: u64) -> Check {
+        let Some(lease) = self.leases.get(&id) else { return Ok(()) };
+        match lease.arrivals.get(&term) {
+            Some(at) if now + self.jumped < at + lease.ttl => {
+                Err(format!("lease {id} is revoked before its time, despite a renewal at {at}"))
+            }
+            _ => Ok(()),
         }
     }
 

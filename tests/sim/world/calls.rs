@@ -4,6 +4,7 @@ use super::{Event, World};
 use crate::bug::Bug;
 use crate::clients::{Answer, Call, Op};
 use crate::invariants::Check;
+use crate::member::Thread;
 use crate::users;
 use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
@@ -36,9 +37,12 @@ async fn read(raft: RaftHandle, bug: Option<Bug>) -> Option<Answer> {
 }
 
 /// A renewal needs no quorum, so it is sure to count only if its member still led afterwards.
-async fn renew(lessor: Lessor, lease: i64) -> Option<Answer> {
+async fn renew(lessor: Lessor, lease: i64, bug: Option<Bug>) -> Option<Answer> {
     let leadership = || lessor.raft.state().raft.standing();
     let term = leadership().term;
+    if bug == Some(Bug::RenewalWaitsForApply) {
+        lessor.raft.state().wait_applied(leadership().committed).await.ok()?;
+    }
     lessor.renew_here(LeaseId(lease)).await.ok()?;
     lessor.raft.read_index().await.ok()?;
     (leadership().is_leader && leadership().term == term).then_some(Answer::Renewed(lease))
@@ -55,10 +59,16 @@ impl World {
         let Some((op, call)) = self.clients.begin(client, self.checks.reads.known, self.now) else {
             return Ok(());
         };
-        if let Call::Renew(_) = call {
+        if let Call::Renew(lease) = call {
             let leads = |id: &u64| self.process(*id).is_some_and(|it| it.standing().is_leader);
             let leaders = Vec::from_iter(up.into_iter().filter(leads));
             id = self.any_of(&leaders).unwrap_or(id);
+            // With tasks ahead of it, a pause of LeaseKeeper's thread delays the renewal's arrival.
+            let is_next = self.nodes[&id].threads[Thread::LeaseKeeper as usize].0.is_empty();
+            let term = self.process(id).and_then(|process| process.state().promoted_term());
+            if let Some(term) = term.filter(|_| is_next) {
+                self.checks.leases.renewal_arrived(lease, term, self.now);
+            }
         }
         let process = self.process(id).expect("it serves");
         let raft = process.handle.clone();
@@ -71,7 +81,7 @@ impl World {
                 propose(raft, op, request).boxed_local()
             }
             Call::Read => read(raft, self.bug).boxed_local(),
-            Call::Renew(lease) => renew(process.lessor.clone(), lease).boxed_local(),
+            Call::Renew(lease) => renew(process.lessor.clone(), lease, self.bug).boxed_local(),
         };
         self.call(op, id, response)
     }

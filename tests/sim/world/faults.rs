@@ -13,6 +13,9 @@ use std::sync::Arc;
 const JUMP_MAX: u64 = 3_000_000;
 /// How long a member whose start was refused stays away at most.
 const REFUSED_MAX: u64 = 5_000_000;
+/// The least and the most that each save of a slow leader takes: on both sides of the limits for a
+/// leadership transfer and for a stall.
+const SLOW_LEADER_SAVE: (u64, u64) = (300_000, 2_500_000);
 
 impl World {
     pub(super) fn fault(&mut self) -> Check {
@@ -40,6 +43,15 @@ impl World {
         }
         if self.plan.lifecycle && self.chance.one_in(3) {
             return self.lifecycle_fault(any, &ids);
+        }
+        if self.plan.slow_leaders && !self.chance.one_in(8) {
+            let delay = self.chance.between(SLOW_LEADER_SAVE.0, SLOW_LEADER_SAVE.1);
+            self.say(|| format!("each save of {leader:?} takes {delay} µs"));
+            for (id, node) in &mut self.nodes {
+                node.save_delay = if leader == Some(*id) { delay } else { 0 };
+            }
+            self.net.heal();
+            return Ok(());
         }
         match self.chance.below(13) {
             0 | 1 => self.crash(id),
@@ -199,6 +211,7 @@ impl World {
         for id in ids {
             let node = self.node(id);
             (node.slow_disk, node.saves_fail_until, node.out_of_space_until) = (false, 0, 0);
+            node.save_delay = 0;
             self.start(id)?;
         }
         self.clients.rest();

@@ -66,13 +66,13 @@ impl World {
                 permissions.applied(index, request, done.result.is_ok(), keys)?;
             }
             for effect in &done.effects {
-                self.first_effect(done.id, effect)?;
+                self.first_effect(done.id, entry.term, effect)?;
             }
         }
         Ok(())
     }
 
-    pub(super) fn first_effect(&mut self, request: u64, effect: &Effect) -> Check {
+    pub(super) fn first_effect(&mut self, request: u64, term: u64, effect: &Effect) -> Check {
         match effect {
             Effect::Events { revision, events } => {
                 for event in events {
@@ -94,6 +94,9 @@ impl World {
                 let expired = request >> 48 != 0;
                 self.say(|| format!("lease {} is revoked, expired: {expired}", id.0));
                 self.clients.forget(id.0);
+                if expired {
+                    self.checks.leases.expired_by(id.0, term, self.now)?;
+                }
                 self.checks.leases.revoked(id.0, self.now, expired)
             }
             _ => Ok(()),

@@ -81,6 +81,8 @@ struct Node {
     /// All of it stands still until then.
     paused_until: u64,
     slow_disk: bool,
+    /// Microseconds that every save takes in addition.
+    save_delay: u64,
     /// Its store cannot be read.
     damaged: bool,
     /// What its store had applied at the end of its last life; 0 if it had none.

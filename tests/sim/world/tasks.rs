@@ -152,7 +152,7 @@ impl World {
         };
         Conditions {
             now,
-            save_takes: self.chance.between(50, longest),
+            save_takes: node.save_delay + self.chance.between(50, longest),
             save_fails: now < node.saves_fail_until,
             is_exhausted: node.is_exhausted && now < node.out_of_space_until,
         }

@@ -4,18 +4,22 @@ use super::Sender;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
+use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::error::in_go;
 use rusd_base::url::Url;
 use rusd_transport::tls::Connector;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 /// First and longest pause between two attempts to connect. A member that starts again is back
 /// soon, and an attempt costs little.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+/// How long other members are preferred to one that has rejected a call for its state. Its next
+/// connection is slow to open, and a call should not wait for that.
+const AVOIDANCE: Duration = Duration::from_secs(2);
 /// Bytes of answers that wait on one stream for a client that reads slowly.
 const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 /// HTTP/2's largest window: with a smaller one, some slow clients would hold up all others.
@@ -47,6 +51,7 @@ pub(super) struct Member {
     pub endpoint: String,
     pub url: Url,
     state: Arc<Mutex<Link>>,
+    avoided_until: Mutex<Option<Instant>>,
     keeper: AbortHandle,
 }
 
@@ -63,7 +68,16 @@ impl Member {
         let state = Arc::new(Mutex::new(Link::Connecting));
         let keeping = keep(url.clone(), dialer.clone(), state.clone(), changed.clone());
         let keeper = tokio::spawn(keeping).abort_handle();
-        Member { endpoint, url, state, keeper }
+        Member { endpoint, url, state, avoided_until: Mutex::default(), keeper }
+    }
+
+    /// Makes it the last choice for [`AVOIDANCE`].
+    pub fn avoid(&self) {
+        *self.avoided_until.lock() = Some(SystemClock.now() + AVOIDANCE);
+    }
+
+    pub fn is_avoided(&self) -> bool {
+        self.avoided_until.lock().is_some_and(|until| SystemClock.now() < until)
     }
 
     /// The way to it, if there is one.

@@ -11,12 +11,13 @@ pub use response_body::Answer;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use http::uri::{Authority, PathAndQuery, Scheme};
-use http::{HeaderMap, Request, Response, Uri};
+use http::{HeaderMap, HeaderValue, Request, Response, Uri};
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http2::SendRequest;
 use member::Member;
 use rusd_pb::methods::{self, Kind, Lookup, Method};
-use rusd_pb::wire::code_in;
+use rusd_pb::wire::{ACCEPT_MEMBER_STATE, MEMBER_STATE, code_in};
+use std::error::Error as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -88,6 +89,15 @@ fn is_repeatable(method: &Method) -> bool {
     )
 }
 
+/// Whether the server has declared that it did not process a request (RFC 9113 §8.7).
+fn is_unprocessed(error: &hyper::Error) -> bool {
+    let Some(error) = error.source().and_then(|it| it.downcast_ref::<h2::Error>()) else {
+        return false;
+    };
+    let reason = if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM };
+    error.is_remote() && error.reason() == Some(reason)
+}
+
 impl Members {
     /// Connects to them from now on.
     pub fn new(endpoints: &[String], dialer: Dialer) -> Members {
@@ -124,13 +134,14 @@ impl Members {
         roster.changed.send_replace(());
     }
 
-    /// The next member that is connected and not among `tried`.
+    /// The next member that is connected and not among `tried`. Avoided members come last.
     fn next(&self, tried: &Tried) -> Option<(Arc<Member>, Sender)> {
         let list = self.0.list.load();
         let turn = self.0.turn.fetch_add(1, Ordering::Relaxed);
         let in_turn = (0..list.len()).map(|at| &list[turn.wrapping_add(at) % list.len()]);
-        let mut left = in_turn.filter(|member| !tried.has(member));
-        left.find_map(|member| Some((member.clone(), member.sender()?)))
+        let left = in_turn.filter(|member| !tried.has(member));
+        let preferred = left.clone().filter(|member| !member.is_avoided());
+        preferred.chain(left).find_map(|member| Some((member.clone(), member.sender()?)))
     }
 
     async fn connected(&self, tried: &Tried) -> Result<(Arc<Member>, Sender), Status> {
@@ -180,7 +191,8 @@ impl Members {
         mut asked: CallBody,
         tried: &mut Tried,
     ) -> Result<Response<Answer>, Status> {
-        let may_repeat = is_repeatable(method) && matches!(asked, CallBody::Message(_));
+        let can_resend = matches!(asked, CallBody::Message(_));
+        let may_repeat = can_resend && is_repeatable(method);
         let mut last = None;
         let mut unsent = 0;
         loop {
@@ -194,8 +206,13 @@ impl Members {
             let request = request(method, &member, headers.clone(), asked.body())?;
             match sender.try_send_request(request).await {
                 Ok(answer) => {
+                    let had_no_effect = answer.headers().contains_key(MEMBER_STATE);
+                    if had_no_effect {
+                        member.avoid();
+                    }
                     tried.0.push(member);
                     let answer = answer.map(Answer::new);
+                    let may_repeat = may_repeat || can_resend && had_no_effect;
                     if !may_repeat || code_in(answer.headers()) != Some(Code::Unavailable) {
                         return Ok(answer);
                     }
@@ -211,8 +228,13 @@ impl Members {
                         tokio::task::yield_now().await;
                     }
                     _ => {
+                        let error = error.into_error();
+                        if can_resend && unsent < UNSENT_MAX && is_unprocessed(&error) {
+                            unsent += 1;
+                            continue;
+                        }
                         tried.0.push(member);
-                        let lost = response_body::lost(&error.into_error());
+                        let lost = response_body::lost(&error);
                         if !may_repeat {
                             return Err(lost);
                         }
@@ -247,6 +269,7 @@ fn request(
     *request.uri_mut() = uri;
     *request.version_mut() = http::Version::HTTP_2;
     *request.headers_mut() = headers;
+    request.headers_mut().insert(ACCEPT_MEMBER_STATE, HeaderValue::from_static("true"));
     Ok(request)
 }
 

@@ -308,6 +308,10 @@ impl Schedule {
             return Renewal::Revoking;
         }
         if entry.remaining > 0 || entry.has_proposed_checkpoint {
+            // The removal takes as long as the disk does, and the lease must outlast it.
+            if let Phase::Until(end) = &mut entry.phase {
+                *end = (*end).max(now + Duration::from_secs(entry.ttl.unsigned_abs()));
+            }
             let ask = entry.clearing.is_none();
             entry.clearing.get_or_insert(now);
             return Renewal::Clearing { ask };

@@ -14,6 +14,7 @@ mod target;
 pub use target::LongQuery;
 
 use super::app::{App, PeerInfo};
+use super::disconnect::Disconnect;
 use super::other_runtime;
 use super::reset::ResetSignal;
 use super::tls::Io;
@@ -137,13 +138,17 @@ pub(super) async fn serve<A, S, O>(
     let (ended, watched) = watch::channel(false);
     let input = Input::new(socket, first, ended);
     let mut connection = Connection { input, output, is_after_post: false };
+    let mut is_reused = false;
     loop {
         let head = tokio::select! {
             biased;
             head = connection.head() => head,
             () = Signal(stopping.clone()).given() => Ok(None),
             () = overdue() => Ok(None),
+            // A client behind a TCP balancer moves only with a new connection.
+            () = app.redirects(), if is_reused => Ok(None),
         };
+        is_reused = true;
         let read = match head {
             Ok(None) => return connection.close(false).await,
             Ok(Some(head)) => head::read(head),
@@ -259,6 +264,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection<S> {
         if let Some(other) = response.extensions_mut().remove::<TakeOver>() {
             return Next::Other(other);
         }
+        if let Some(Disconnect::Abort | Disconnect::Refuse) = response.extensions().get() {
+            return Next::Reset;
+        }
         let closes = asked.closes || response::says_close(&response);
         let goes_on = !closes
             && match begun {
@@ -266,7 +274,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection<S> {
                 Some(_) => is_told && feed.is_done(),
                 None => feed.finish(input).await,
             };
-        let goes_on = goes_on && !*stopping.borrow();
+        let goes_on = goes_on && !*stopping.borrow() && app.redirects().now_or_never().is_none();
         if goes_on && let Some(WriteOn(runtime)) = response.extensions_mut().remove() {
             return Next::WriteOn(runtime, Box::new(response));
         }

@@ -143,6 +143,9 @@ pub(super) async fn write<W: AsyncWrite + Unpin>(
             next = Poll::Ready(poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await);
         }
         let Poll::Ready(Some(frame)) = next else { break };
+        if frame.is_err() {
+            send(to, &mut out).await?;
+        }
         // A body that cannot go on is cut off, so that nobody takes it for a whole one.
         let Ok(data) = frame.map_err(io::Error::other)?.into_data().map_err(|_: Frame<Bytes>| ())
         else {

@@ -16,7 +16,7 @@ pub use bind::{Listener, bind, bind_with};
 pub use keepalive::keepalive;
 
 use crate::app::{App, PeerInfo, ReceiveWindows};
-use crate::conn_task::{ConnTask, StreamExecutor, reset_stream_on};
+use crate::conn_task::{ConnTask, StreamExecutor};
 use crate::connection_workers::{self, EdgeThreads};
 use crate::http1;
 use crate::tls::{ServerTls, TlsInfo};
@@ -29,16 +29,16 @@ use handshake::secure;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use redirect::ConnectionControl;
 use rusd_base::file_limit;
 use socket::{Detached, Socket};
-use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Once, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 /// A connection that has sent nothing for so long closes when its place is wanted. Until then it
@@ -318,10 +318,9 @@ async fn http2<A, S>(
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     redirect::delay_settings(&shared.app).await;
-    let (app, first_call) = (shared.app.clone(), Arc::new(Notify::new()));
-    let (once, notify) = (Once::new(), first_call.clone());
+    let control = Arc::new(ConnectionControl::default());
+    let handler = (shared.app.clone(), control.clone());
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
-        once.call_once(|| notify.notify_one());
         if authority_debug()
             && let Some(authority) = request.uri().authority()
         {
@@ -331,30 +330,33 @@ async fn http2<A, S>(
             let _ = io::Write::write_all(&mut io::stderr(), line.as_bytes());
         }
         request.extensions_mut().insert(info.clone());
-        let app = app.clone();
-        async move {
-            let mut response = app.call(request).await;
-            if let Some(signal) = response.extensions_mut().remove() {
-                reset_stream_on(signal);
-            }
-            Ok::<_, Infallible>(response.map(Pieces::new))
-        }
+        let (app, control) = handler.clone();
+        async move { control.call(&app, request).await.map(|response| response.map(Pieces::new)) }
     });
     let streams = StreamExecutor::default();
     let http = builder(&shared.options, shared.app.receive_windows(), streams.clone());
-    let stream = TokioIo::new(LatePong::new(stream, first, held));
-    let mut serving = ConnTask::new(http.serve_connection(stream, service), streams);
-    let mut stopping = shared.stopping.clone();
+    let mut stream = LatePong::new(stream, first, held);
+    let serve = async {
+        let connection = http.serve_connection(TokioIo::new(&mut stream), service);
+        let mut serving = ConnTask::new(connection, streams);
+        let mut stopping = shared.stopping.clone();
+        tokio::select! {
+            _ = &mut serving => return,
+            _ = stopping.wait_for(|stop| *stop) => {}
+            () = control.goaway_due(&shared.app) => {}
+        }
+        serving.connection().graceful_shutdown();
+        // Open streams have no time limit until the listener stops.
+        tokio::select! {
+            _ = &mut serving => return,
+            _ = stopping.wait_for(|stop| *stop) => {}
+        }
+        let _ = tokio::time::timeout(SHUTDOWN_GRACE, serving).await;
+    };
     tokio::select! {
-        _ = &mut serving => return,
-        _ = stopping.wait_for(|stop| *stop) => {}
-        () = redirect::goaway_due(&shared.app, &first_call) => {}
+        biased;
+        () = serve => {}
+        () = control.close_due() => {}
+        () = control.all_refused() => redirect::refuse_all(stream).await,
     }
-    serving.connection().graceful_shutdown();
-    // Open streams have no time limit until the listener stops.
-    tokio::select! {
-        _ = &mut serving => return,
-        _ = stopping.wait_for(|stop| *stop) => {}
-    }
-    let _ = tokio::time::timeout(SHUTDOWN_GRACE, serving).await;
 }

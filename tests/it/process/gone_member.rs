@@ -1,0 +1,168 @@
+//! A member whose disk is full looks to each protocol like an etcd that has exited.
+
+use super::daemon::{Member, grpc_proxy, roles, single};
+use super::lifecycle::{cluster_with, enters, health, serializable_txn, switch};
+use super::watch::watch;
+use http_body_util::Full;
+use hyper::body::Bytes;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use rusd::pb::health::health_check_response::ServingStatus;
+use rusd::pb::health::{HealthCheckRequest, health_client::HealthClient};
+use std::error::Error as _;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tonic::Code;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+async fn cluster() -> Vec<Member> {
+    cluster_with(&["--enable-v2"], "disk-room", "while").await
+}
+
+async fn fill_disk(member: &Member) {
+    std::fs::write(switch(member), "").unwrap();
+    member.until("gone", async || !member.status().await.errors.is_empty()).await;
+    member.logged("not serving clients").await;
+}
+
+async fn connect(member: &Member) -> TcpStream {
+    TcpStream::connect(("127.0.0.1", member.client_port)).await.unwrap()
+}
+
+/// Sends a request that asks to keep its connection.
+async fn send(member: &Member, target: &str, headers: &str, body: &str) -> TcpStream {
+    let (mut stream, length) = (connect(member).await, body.len());
+    let head = format!("{target} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}\r\n");
+    stream.write_all(format!("{head}{headers}\r\n{body}").as_bytes()).await.unwrap();
+    stream
+}
+
+/// All that the server sends before it closes the connection.
+async fn until_closed(mut stream: TcpStream) -> String {
+    let mut text = String::new();
+    timeout(PATIENCE, stream.read_to_string(&mut text)).await.expect("it stays open").unwrap();
+    text
+}
+
+#[tokio::test]
+async fn http_clients_of_a_full_member_lose_their_connections() {
+    let all = cluster().await;
+    let full = &all[roles(&all).await[2]];
+    let mut open = [
+        send(full, "POST /v3/kv/put", "", r#"{"key":"aw=="}"#).await,
+        send(full, "POST /v3/watch", "", r#"{"create_request":{"key":"dw=="}}"#).await,
+        send(full, "GET /v2/keys/k?wait=true", "", "").await,
+    ];
+    for stream in &mut open {
+        stream.read_u8().await.unwrap();
+    }
+    fill_disk(full).await;
+    for stream in open {
+        let text = until_closed(stream).await;
+        assert!(!text.contains("error") && !text.ends_with("\r\n0\r\n\r\n"), "{text}");
+    }
+
+    let websocket = "Connection: Upgrade\r\nUpgrade: websocket\r\n\
+                     Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: a2V5\r\n";
+    for (target, headers, body) in [
+        ("POST /v3/kv/put", "", r#"{"key":"aw=="}"#),
+        ("POST /v3/kv/range", "", r#"{"key":"aw=="}"#),
+        ("POST /v3/kv/txn", "", r#"{"success":[{"request_put":{"key":"aw=="}}]}"#),
+        ("POST /v3/lease/keepalive", "", r#"{"ID":1}"#),
+        ("POST /v3/lock/lock", "", r#"{"name":"aw=="}"#),
+        ("GET /v3/watch", websocket, ""),
+        ("PUT /v2/keys/k?value=v", "", ""),
+        ("GET /v2/keys/k?quorum=true", "", ""),
+        ("GET /v2/keys/k?wait=true", "", ""),
+    ] {
+        assert_eq!(until_closed(send(full, target, headers, body).await).await, "", "{target}");
+    }
+    for (target, body) in [
+        ("POST /v3/kv/range", r#"{"key":"aw==","serializable":true}"#),
+        ("POST /v3/maintenance/status", "{}"),
+        ("GET /v2/keys/", ""),
+    ] {
+        let text = until_closed(send(full, target, "", body).await).await;
+        assert!(text.starts_with("HTTP/1.1 200") && text.contains("Connection: close"), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn grpc_clients_of_a_full_member_learn_that_their_calls_had_no_effect() {
+    let all = cluster().await;
+    let full = &all[roles(&all).await[2]];
+    fill_disk(full).await;
+    for method in ["Put", "Range"] {
+        for (agent, frame) in [
+            ("grpc-java-netty/1.70.0", "REFUSED_STREAM, Remote"),
+            ("grpc-python/1.70.0 grpc-c/45.0.0", r#"GoAway(b"", NO_ERROR, Remote)"#),
+        ] {
+            let socket = TokioIo::new(connect(full).await);
+            let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), socket);
+            let (mut sender, connection) = handshake.await.unwrap();
+            tokio::spawn(connection);
+            let request =
+                hyper::Request::post(format!("http://localhost/etcdserverpb.KV/{method}"))
+                    .header("content-type", "application/grpc")
+                    .header("user-agent", agent)
+                    .body(Full::new(Bytes::from_static(b"\0\0\0\0\x03\n\x01k")));
+            let error = sender.send_request(request.unwrap()).await.unwrap_err();
+            assert!(format!("{:?}", error.source()).contains(frame), "{method}: {error:?}");
+        }
+    }
+    serializable_txn(full).await.unwrap();
+}
+
+#[tokio::test]
+async fn grpc_health_follows_a_full_disk() {
+    let all = cluster().await;
+    let full = &all[roles(&all).await[2]];
+    let changes = HealthClient::new(full.channel()).watch(HealthCheckRequest::default()).await;
+    let mut changes = changes.unwrap().into_inner();
+    let mut next =
+        async || timeout(PATIENCE, changes.message()).await.unwrap().unwrap().unwrap().status();
+    assert_eq!(next().await, ServingStatus::Serving);
+    fill_disk(full).await;
+    assert_eq!(health(full, "").await, ServingStatus::NotServing);
+    assert_eq!(next().await, ServingStatus::NotServing);
+    std::fs::remove_file(switch(full)).unwrap();
+    enters(full, "serving").await;
+    assert_eq!(next().await, ServingStatus::Serving);
+}
+
+#[tokio::test]
+async fn proxy_repeats_a_write_that_a_full_member_has_rejected() {
+    let all = cluster().await;
+    let mut proxy = grpc_proxy(&all, &[]);
+    proxy.run("").await;
+    let first = proxy.put("k", "v").await.unwrap();
+    fill_disk(&all[roles(&all).await[2]]).await;
+    for count in 1..=20 {
+        assert_eq!(proxy.put("k", "v").await.unwrap(), first + count);
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test]
+async fn quiet_watch_at_a_full_member_learns_where_to_resume() {
+    let all = cluster().await;
+    let full = &all[roles(&all).await[2]];
+    let mut responses = watch(full, 0).await;
+    let revision = full.put("other", "v").await.unwrap();
+    fill_disk(full).await;
+    let progress = responses.message().await.unwrap().unwrap();
+    assert_eq!((progress.watch_id, progress.header.unwrap().revision), (0, revision));
+    assert_eq!(responses.message().await.unwrap_err().code(), Code::Unavailable);
+}
+
+#[tokio::test]
+async fn quiet_watch_is_moved_past_the_compaction_when_its_member_stops() {
+    let mut member = single("").await;
+    let mut responses = watch(&member, 0).await;
+    let revision = member.put("other", "v").await.unwrap();
+    member.compact(revision).await;
+    let (progress, ()) = tokio::join!(responses.message(), member.stop());
+    assert_eq!(progress.unwrap().unwrap().header.unwrap().revision, revision);
+}

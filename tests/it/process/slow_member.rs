@@ -1,0 +1,179 @@
+//! A member whose disk stalls is slow, and costs its clients nothing else.
+
+use super::daemon::{Member, grpc_proxy, roles};
+use super::lease::renew;
+use super::lifecycle::{cluster_with, enters, from_go, health, serializable_txn, switch};
+use super::lock::{has, holds, lock, revoke};
+use super::watch::{read, watch};
+use rusd::pb::etcdserverpb as rpc;
+use rusd::pb::health::health_check_response::ServingStatus;
+use rusd::pb::v3electionpb::CampaignRequest;
+use rustix::process::Signal;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Request};
+
+/// The TTL in seconds of a lease that ends only when it is revoked.
+const LONG: i64 = 600;
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Time in which a call that must wait would have failed.
+const MOMENT: Duration = Duration::from_millis(700);
+
+async fn cluster() -> Vec<Member> {
+    cluster_with(&[], "wal-sync", "hang").await
+}
+
+fn hang(member: &Member) {
+    std::fs::write(switch(member), "").unwrap();
+}
+
+fn resume(member: &Member) {
+    std::fs::remove_file(switch(member)).unwrap();
+}
+
+async fn stall(member: &Member, leader: &Member) {
+    hang(member);
+    leader.put("other", "v").await.unwrap();
+    enters(member, "disk-stalled").await;
+}
+
+#[tokio::test]
+async fn stalled_follower_serves_what_needs_no_disk_and_delays_the_rest() {
+    let all = cluster().await;
+    let [leader, _, slow] = roles(&all).await.map(|at| &all[at]);
+    slow.grant(1, LONG).await;
+    stall(slow, leader).await;
+
+    assert_eq!(renew(slow, 1).await.unwrap(), LONG);
+    let renewal = from_go(tokio_stream::iter([rpc::LeaseKeepAliveRequest { id: 1 }]));
+    let mut renewals = slow.lease().lease_keep_alive(renewal).await.unwrap().into_inner();
+    assert_eq!(renewals.message().await.unwrap().unwrap().ttl, LONG);
+    serializable_txn(slow).await.unwrap();
+    assert_eq!(health(slow, "").await, ServingStatus::Serving);
+
+    let (mut kv, mut maintenance) = (slow.kv(), slow.maintenance());
+    let (put, get, snapshot, ()) = tokio::join!(
+        slow.put("k", "v"),
+        kv.range(rpc::RangeRequest { key: "other".into(), ..Default::default() }),
+        maintenance.snapshot(rpc::SnapshotRequest {}),
+        async {
+            sleep(MOMENT).await;
+            resume(slow);
+        }
+    );
+    put.and(snapshot).unwrap();
+    assert_eq!(get.unwrap().into_inner().count, 1);
+}
+
+#[tokio::test]
+async fn watch_outlasts_a_long_stall_unless_it_requires_a_leader() {
+    let all = cluster().await;
+    let [leader, _, slow] = roles(&all).await.map(|at| &all[at]);
+    let mut events = watch(slow, 0).await;
+    let mut request = Request::new(tokio_stream::pending::<rpc::WatchRequest>());
+    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    let mut with_leader = slow.watch().watch(request).await.unwrap().into_inner();
+    stall(slow, leader).await;
+    let revision = leader.put("watched/k", "v").await.unwrap();
+    let ended = timeout(PATIENCE, with_leader.message()).await.unwrap();
+    assert_eq!(ended.unwrap_err().code(), Code::Unavailable);
+    resume(slow);
+    read(&mut events, revision, revision).await;
+}
+
+#[tokio::test]
+async fn lock_and_campaign_wait_through_a_long_stall() {
+    let all = cluster().await;
+    let [leader, _, slow] = roles(&all).await.map(|at| &all[at]);
+    for id in 1..=4 {
+        leader.grant(id, LONG).await;
+    }
+    lock(leader, 1).await.unwrap().unwrap();
+    let (waiter, cancelled) = (lock(slow, 2), lock(slow, 3));
+    slow.measures("etcd_debugging_mvcc_watcher_total", "2").await;
+    hang(slow);
+    // Its own write is the one that hangs.
+    let request = CampaignRequest { name: "election".into(), lease: 2, value: "v".into() };
+    let mut election = slow.election();
+    let candidate = tokio::spawn(async move { election.campaign(request).await });
+    has(leader, "election/", 1).await;
+    enters(slow, "disk-stalled").await;
+
+    cancelled.abort();
+    holds(leader, &[1, 2]).await;
+    let late = lock(slow, 4).await.unwrap().unwrap_err();
+    assert_eq!(late.message(), "etcdserver: request timed out");
+    resume(slow);
+    revoke(leader, 1).await;
+    waiter.await.unwrap().unwrap();
+    candidate.await.unwrap().unwrap();
+    holds(leader, &[2]).await;
+}
+
+#[tokio::test]
+async fn lock_that_is_cancelled_in_a_stall_does_not_delete_the_key_of_its_retry() {
+    let all = cluster().await;
+    let [leader, _, slow] = roles(&all).await.map(|at| &all[at]);
+    slow.grant(1, LONG).await;
+    hang(slow);
+    let cancelled = lock(slow, 1);
+    holds(leader, &[1]).await;
+    cancelled.abort();
+    lock(leader, 1).await.unwrap().unwrap();
+    sleep(MOMENT).await;
+    resume(slow);
+    // The second put is proposed after anything that the Lock proposes.
+    for _ in 0..2 {
+        slow.put("k", "v").await.unwrap();
+    }
+    assert_eq!(super::load::read(leader, "lock/").await.len(), 1);
+}
+
+#[tokio::test]
+async fn leader_renews_leases_while_its_followers_commit_ahead_of_it() {
+    // It keeps the leadership for the first seven seconds of a write.
+    let all = cluster_with(&["--election-timeout=10000"], "wal-sync", "hang").await;
+    let [slow, follower, _] = roles(&all).await.map(|at| &all[at]);
+    slow.grant(1, LONG).await;
+    slow.grant(2, LONG).await;
+    hang(slow);
+    follower.grant(3, LONG).await;
+    revoke(follower, 2).await;
+    for member in [slow, follower] {
+        for (id, ttl) in [(1, LONG), (3, LONG), (4, 0)] {
+            assert_eq!(renew(member, id).await.unwrap(), ttl, "lease {id}");
+        }
+    }
+    let (revoked, ()) = tokio::join!(renew(slow, 2), async {
+        sleep(MOMENT).await;
+        resume(slow);
+    });
+    assert_eq!(revoked.unwrap(), 0);
+}
+
+#[tokio::test]
+async fn leader_that_was_paused_renews_only_with_a_quorum() {
+    let all = cluster().await;
+    let leader = &all[roles(&all).await[0]];
+    leader.grant(1, LONG).await;
+    all.iter().for_each(|member| member.signal(Signal::STOP));
+    sleep(MOMENT).await;
+    let late_ticks = || leader.log().matches("failed to send out heartbeat").count();
+    let before = late_ticks();
+    leader.signal(Signal::CONT);
+    leader.until("ticking", async || late_ticks() > before).await;
+    let renewal = timeout(MOMENT, renew(leader, 1)).await;
+    assert!(!matches!(renewal, Ok(Ok(_))), "{renewal:?}");
+}
+
+#[tokio::test]
+async fn proxy_does_not_join_renewals_to_one_that_hangs() {
+    let all = cluster().await;
+    let mut proxy = grpc_proxy(&all, &[]);
+    proxy.run("").await;
+    proxy.grant(1, LONG).await;
+    all[roles(&all).await[2]].signal(Signal::STOP);
+    let is_renewed = async || matches!(timeout(MOMENT, renew(&proxy, 1)).await, Ok(Ok(LONG)));
+    proxy.until("at the paused member", async || !is_renewed().await).await;
+    proxy.until("renewed", is_renewed).await;
+}
