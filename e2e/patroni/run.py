@@ -1,5 +1,5 @@
-"""Three PostgreSQL members under Patroni on three etcd members, of which some are killed while rows are
-written. scripts/patroni.sh starts it in namespaces of its own, so that it may use any port."""
+"""Three PostgreSQL members under Patroni on three etcd members, which are killed or get faulty disks while rows
+are written. scripts/patroni.sh starts it in namespaces of its own, so that it may use any port."""
 
 import argparse
 import base64
@@ -14,20 +14,23 @@ import threading
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 import psutil
 import psycopg2
+from patroni.version import __version__ as patroni_version
 
 # Patroni's own defaults: a primary that is gone is replaced within the sum of the first two.
 TTL, LOOP_WAIT, RETRY_TIMEOUT = 30, 10, 10
 # How long things may take that are not measured: a first start, a member that comes back.
 PATIENCE = 100
 KEYS = "/service/rows/"
+# Seconds for which a disk is faulty: a leader key that is not renewed meanwhile expires.
+DISK_FAULT = TTL + LOOP_WAIT
 
 T = TypeVar("T")
 
@@ -67,6 +70,8 @@ class Store:
         self.running: dict[str, subprocess.Popen[bytes]] = {}
         self.urls = {f"e{i}": f"http://127.0.0.1:{2379 + 10 * i}" for i in range(3)}
         for name in self.urls:
+            (folder / name).mkdir()
+            subprocess.run(["mount", "-t", "tmpfs", "-o", "size=400m,mode=700", "tmpfs", folder / name], check=True)
             self.start(name)
 
     def start(self, name: str) -> None:
@@ -85,6 +90,43 @@ class Store:
         process = self.running.pop(name)
         process.kill()
         process.wait()
+
+    def write_elsewhere(self, name: str, size: int) -> None:
+        """Puts a value at another member, so that this one needs its disk."""
+        url = next(url for other, url in self.urls.items() if other != name)
+        ask(f"{url}/v3/kv/put", {"key": "b3RoZXI=", "value": base64.b64encode(bytes(size)).decode()})
+
+    @contextmanager
+    def full_disk(self, name: str) -> Iterator[None]:
+        """Takes all free space of a member's disk. An etcd exits, and is started again afterwards."""
+        filler = self.folder / name / "filler"
+        subprocess.run(["dd", "if=/dev/zero", f"of={filler}", "bs=1M"], stderr=subprocess.DEVNULL, check=False)
+        for _ in range(4):
+            self.write_elsewhere(name, 900_000)
+        yield
+        filler.unlink()
+        if self.running[name].poll() is not None:
+            self.start(name)
+
+    @contextmanager
+    def hung_disk(self, name: str) -> Iterator[None]:
+        """Blocks every fsync of a member."""
+        delay = ["-e", "trace=fsync,fdatasync", "-e", "inject=fsync,fdatasync:delay_enter=1000s"]
+        tracer = subprocess.Popen(["strace", "-qqf", "-o", os.devnull, *delay, "-p", str(self.running[name].pid)])
+        try:
+            yield
+        finally:
+            tracer.kill()
+            tracer.wait()
+
+    def is_faulty(self, name: str) -> bool:
+        self.write_elsewhere(name, 1)
+        return (ask(f"{self.urls[name]}/health") or {}).get("health") != "true"
+
+    def used_by(self, pid: int) -> list[str]:
+        """The members to which a process has a connection."""
+        sockets = [it for it in psutil.net_connections("tcp") if it.pid == pid and it.status == "ESTABLISHED"]
+        return [name for name, url in self.urls.items() if any(url.endswith(f":{it.raddr.port}") for it in sockets)]
 
     def leader(self) -> str | None:
         urls = {self.urls[name]: name for name in self.running}
@@ -311,12 +353,39 @@ def event(run: Run, what: str, kill_primary: bool, kill_leader: bool) -> list[st
         run.database(old).start()
     if leader:
         run.store.start(leader)
+    return report(run, what, old, begin, killed, took, wrong)
+
+
+def disk_event(run: Run, what: str, fault: Callable[[str], AbstractContextManager[None]]) -> list[str]:
+    """Gives the member that the primary's Patroni uses a faulty disk, and prints a line. The primary must stay."""
+    begin = len(run.rows)
+    old = until("a settled cluster", run.settled)
+    until("rows", lambda: len(run.rows) > begin + 100)
+    patroni = run.database(old).process
+    assert patroni
+    wrong, begun = [], time.monotonic()
+    # A demotion restarts PostgreSQL, which ends this session even if the same server is promoted again.
+    with closing(run.database(old).connect()) as session, session.cursor() as cursor:
+        for name in until("a connection of Patroni", lambda: run.store.used_by(patroni.pid)):
+            with fault(name):
+                until(f"a fault of {name}", lambda: run.store.is_faulty(name))
+                time.sleep(DISK_FAULT)
+            until(f"the recovery of {name}", lambda: not run.store.is_faulty(name))
+        try:
+            cursor.execute("SELECT 1")
+        except psycopg2.Error:
+            wrong.append(f"{old} was demoted")
+    return report(run, what, old, begin, begun, 0.0, wrong)
+
+
+def report(run: Run, what: str, old: str, begin: int, begun: float, took: float, wrong: list[str]) -> list[str]:
+    """Checks the rows from `begin` on, and prints the line of an event. `took` is 0 if `old` is to stay the primary."""
     new = until("all members again", run.settled)
-    if not kill_primary and new != old:
+    if not took and new != old:
         wrong.append(f"{new} became the primary though {old} was well")
     rows = run.rows[begin:]
     ends = sorted(row.ended for row in rows)
-    gap = max(after - before for before, after in itertools.pairwise(ends) if after > killed)
+    gap = max(after - before for before, after in itertools.pairwise(ends) if after > begun)
     lost = len({row.number for row in rows} - run.kept())
     if lost:
         wrong.append(f"{lost} acknowledged rows are lost")
@@ -347,7 +416,9 @@ def measure(server: str, api: str, folder: Path, logs: Path) -> list[str]:
         threads.append(threading.Thread(target=run.compare))
         for thread in threads:
             thread.start()
-        wrong = event(run, "primary killed", True, False)
+        wrong = disk_event(run, "its member's disk is full", store.full_disk)
+        wrong += disk_event(run, "its member's disk hangs", store.hung_disk)
+        wrong += event(run, "primary killed", True, False)
         wrong += event(run, "store's leader killed", False, True)
         wrong += event(run, "both killed at once", True, True)
         if not all(thread.is_alive() for thread in threads):
@@ -382,15 +453,18 @@ def main() -> int:
     parser.add_argument("--api", choices=["etcd3", "etcd"], help="only this one of Patroni's two ways to speak to etcd")
     parser.add_argument("--logs", type=Path, help="a new folder that keeps what all processes print")
     parser.add_argument("--dir", type=Path, help=argparse.SUPPRESS)
+    parser.add_argument("--logs-by-version", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     server = shutil.which(options.server)
     if not server:
         parser.error(f"there is no program {options.server}")
+    if options.logs and options.logs_by_version:
+        options.logs /= patroni_version
     if options.logs and options.logs.exists():
         parser.error(f"{options.logs} is there already")
     options.dir.chmod(0o711)
     version = subprocess.run([server, "--version"], stdout=subprocess.PIPE, text=True, check=True).stdout
-    print(f"{server}: {version.splitlines()[0]}")
+    print(f"{server}: {version.splitlines()[0]}; Patroni {patroni_version}")
     print(LINE.format("api", "event", "primary", "new after s", "s without writes", "acknowledged", "lost"), flush=True)
     wrong = []
     for api in [options.api] if options.api else ["etcd3", "etcd"]:
