@@ -5,12 +5,16 @@
 //! [`EmptyMember`] probes the seeds, and then founds a cluster, replaces its former entry by a
 //! learner, or waits. Once it has a log, [`JoinPhase::of`] says what remains to be done.
 
+mod diagnosis;
+mod evidence;
 #[cfg(test)]
 mod tests;
 mod wait_reason;
 
+pub use evidence::{FoundingFlags, RaftDial, contact_urls};
 pub use wait_reason::WaitReason;
 
+use self::evidence::share_url;
 use crate::identity;
 use crate::members::{Member, Members};
 use rusd_base::ids::{ClusterId, MemberId};
@@ -69,6 +73,9 @@ pub struct EmptyMember {
     report: EmptyReport,
     /// The other seeds' nonces, if all were empty in the previous round.
     previous_round: Option<Vec<u64>>,
+    /// By the name of the seed, as far as they are known.
+    flags: BTreeMap<String, FoundingFlags>,
+    dials: Vec<RaftDial>,
 }
 
 impl EmptyMember {
@@ -79,10 +86,23 @@ impl EmptyMember {
         let seeds_digest = identity::member_id(&Vec::from_iter(lines), token).0;
         let name = name.to_owned();
         let report = EmptyReport { name, seeds_digest, nonce, has_seen_cluster: false };
-        EmptyMember { seeds, may_found, report, previous_round: None }
+        let (flags, dials) = Default::default();
+        EmptyMember { seeds, may_found, report, previous_round: None, flags, dials }
     }
 
-    /// The response to other seeds' probes. It changes in [`EmptyMember::after_probes`].
+    /// Records the flags of this seed or another. `None` if it has not reported them.
+    pub fn set_flags(&mut self, seed: &str, flags: Option<FoundingFlags>) {
+        self.flags.remove(seed);
+        self.flags.extend(flags.map(|flags| (seed.to_owned(), flags)));
+    }
+
+    /// Records the dials that have recently reached this process, in place of earlier ones.
+    pub fn set_dials(&mut self, dials: Vec<RaftDial>) {
+        self.report.has_seen_cluster |= dials.iter().any(|dial| dial.is_for(self.peer_urls()));
+        self.dials = dials;
+    }
+
+    /// The response to other seeds' probes. It changes with each round, and with the dials.
     pub fn report(&self) -> &EmptyReport {
         &self.report
     }
@@ -104,7 +124,7 @@ impl EmptyMember {
     /// Decides after a round, which has one state for each of [`EmptyMember::other_seeds`].
     /// IMPORTANT: a round must begin after the previous one has ended.
     pub fn after_probes(&mut self, round: &[SeedState]) -> ProbeOutcome {
-        assert_eq!(round.len(), self.seeds.len() - 1);
+        let round = &self.verified(round);
         let previous_round = self.previous_round.take();
         if let Some(outcome) = self.find_cluster(round) {
             self.report.has_seen_cluster = true;
@@ -122,6 +142,12 @@ impl EmptyMember {
             }
             Err(reason) => ProbeOutcome::Wait(reason),
         }
+    }
+
+    fn verified(&self, round: &[SeedState]) -> Vec<SeedState> {
+        assert_eq!(round.len(), self.seeds.len() - 1);
+        let states = self.other_seeds().zip(round);
+        states.map(|((_, urls), state)| state.clone().verified(urls)).collect()
     }
 
     /// `None` if no seed reports a cluster.
@@ -155,6 +181,11 @@ impl EmptyMember {
         if !silent.is_empty() {
             return Err(WaitReason::SeedsSilent(silent));
         }
+        // Anybody can dial, so a caller is a reason to wait, but is never sent the credentials.
+        let is_seed = |urls| self.other_seeds().any(|(_, seed)| share_url(seed, urls));
+        if let Some(dial) = self.dials.iter().find(|dial| !is_seed(&dial.caller_urls)) {
+            return Err(WaitReason::ClusterOutsideSeeds(dial.clone()));
+        }
         for (name, report) in reports.iter().chain([&(&self.report.name, &self.report)]) {
             if report.name != **name || report.seeds_digest != self.report.seeds_digest {
                 return Err(WaitReason::SeedsDiffer(name.to_string()));
@@ -164,6 +195,12 @@ impl EmptyMember {
             }
         }
         let founder = self.seeds.keys().next().expect("this member is a seed");
+        for (seed, flags) in &self.flags {
+            if let Some(flag) = self.flags.get(founder).and_then(|it| flags.missing_at(*it)) {
+                let (founder, seed) = (founder.clone(), seed.clone());
+                return Err(WaitReason::FounderLacksFlag { founder, seed, flag });
+            }
+        }
         if *founder != self.report.name || !self.may_found {
             return Err(WaitReason::NoCluster(founder.clone()));
         }
@@ -174,7 +211,7 @@ impl EmptyMember {
     /// member's vote, which proves that the remaining voters hold every acknowledged write.
     pub fn next_change(&self, members: &[Member]) -> Result<JoinChange, WaitReason> {
         let conflicts = |other: &&Member| {
-            let shares_url = other.peer_urls.iter().any(|url| self.peer_urls().contains(url));
+            let shares_url = share_url(&other.peer_urls, self.peer_urls());
             (shares_url || other.name == self.report.name) && !self.is_former_entry(other)
         };
         if let Some(other) = members.iter().find(conflicts) {
@@ -189,6 +226,37 @@ impl EmptyMember {
             None => Ok(JoinChange::AddLearner),
         }
     }
+
+    /// Checks that this process is no copy of a member that lives elsewhere, before it makes
+    /// `change` or, with `None`, founds a cluster. `states` has one for each of its own peer URLs.
+    pub fn check_own_urls(
+        &self,
+        states: &[SeedState],
+        change: Option<JoinChange>,
+    ) -> Result<(), WaitReason> {
+        assert_eq!(states.len(), self.peer_urls().len());
+        let mut silent = Vec::new();
+        for (url, state) in self.peer_urls().iter().zip(states) {
+            match state.clone().verified(self.peer_urls()) {
+                SeedState::Empty(report) if report.nonce == self.report.nonce => {}
+                SeedState::Silent(error) => silent.push((url.clone(), error)),
+                _ => return Err(WaitReason::UrlInUse(url.clone())),
+            }
+        }
+        // The original may only be restarting. Behind NAT a process may be unable to reach itself,
+        // but it then gets the dials for its former entry.
+        let Some(JoinChange::Remove(former)) = change else { return Ok(()) };
+        if silent.len() == states.len() && !self.dials.iter().any(|dial| dial.to == former) {
+            return Err(WaitReason::UrlUnconfirmed(silent));
+        }
+        Ok(())
+    }
+}
+
+/// Whether a new member holds all that was written before it joined, by the members that it has
+/// applied. A founder does from the start.
+pub fn has_caught_up(own: MemberId, members: &Members) -> bool {
+    members.get(own).is_some_and(|own| own.is_started() || !own.is_learner)
 }
 
 /// How far a new member is that has a log, but serves no clients yet.

@@ -1,14 +1,19 @@
 //! Why a member with `--self-join` waits, and what its operator can do.
 
-use super::JoinPhase;
+use super::{JoinPhase, RaftDial};
 use crate::members::Member;
 use rusd_base::error::Error;
 use rusd_base::ids::{ClusterId, MemberId};
 use std::fmt;
 
 /// Errors of a membership call that other credentials would avoid.
-const CREDENTIAL_ERRORS: [Error; 4] =
-    [Error::AuthFailed, Error::UserEmpty, Error::PermissionDenied, Error::UserNotFound];
+const CREDENTIAL_ERRORS: [Error; 5] = [
+    Error::AuthFailed,
+    Error::UserEmpty,
+    Error::PermissionDenied,
+    Error::UserNotFound,
+    Error::NoPasswordUser,
+];
 
 /// Why a member is alive but not ready. `Display` gives the text for the log and `/readyz`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +30,7 @@ pub enum WaitReason {
     /// All seeds are empty, but this one has seen a cluster.
     ClusterLost(String),
     ClustersDiffer(Vec<(String, ClusterId)>),
-    /// No member gave a linearizable member list.
+    /// Members have responded that they have no leader, or too many that they have no data.
     NoQuorum(String),
     Credentials(String),
     /// This entry has the member's name or one of its peer URLs, but not all of these.
@@ -38,6 +43,26 @@ pub enum WaitReason {
     Joining(JoinPhase),
     /// The member has data, and the cluster has removed it.
     Removed,
+    /// All seeds are empty, but a member that is no seed dials this one.
+    ClusterOutsideSeeds(RaftDial),
+    /// All seeds are empty, and a founding would ignore a flag of `seed`.
+    FounderLacksFlag {
+        founder: String,
+        seed: String,
+        flag: &'static str,
+    },
+    /// Another process responds at this peer URL of the member.
+    UrlInUse(String),
+    /// Nothing shows that the member's peer URLs lead to this process. Each comes with its error.
+    UrlUnconfirmed(Vec<(String, String)>),
+    /// Calls have failed, and nothing shows that the quorum is lost.
+    Unreachable(String),
+    /// A quorum needs some of these voters, which do not respond.
+    VotersSilent(Vec<String>),
+    /// The member's entry is a voter that has not started, and the quorum needs it.
+    AddedAsVoter,
+    /// The member has a log, but the seeds that respond know nothing of it.
+    NotListed,
 }
 
 impl WaitReason {
@@ -54,11 +79,11 @@ impl WaitReason {
         match self {
             Self::Probing => "probing",
             Self::SeedsSilent(_) => "seeds-silent",
-            Self::SeedsDiffer(_) => "seeds-differ",
+            Self::SeedsDiffer(_) | Self::FounderLacksFlag { .. } => "seeds-differ",
             Self::NoCluster(_) => "no-cluster",
             Self::ClusterLost(_) => "cluster-lost",
             Self::ClustersDiffer(_) => "clusters-differ",
-            Self::NoQuorum(_) => "no-quorum",
+            Self::NoQuorum(_) | Self::VotersSilent(_) => "no-quorum",
             Self::Credentials(_) => "credentials",
             Self::Conflict(_) => "conflict",
             Self::IncompatibleVersion => "version",
@@ -68,6 +93,12 @@ impl WaitReason {
             Self::Joining(JoinPhase::Promoting) => "promoting",
             Self::Joining(JoinPhase::AwaitingVoters) => "awaiting-voters",
             Self::Removed => "removed",
+            Self::ClusterOutsideSeeds(_) => "seeds-incomplete",
+            Self::UrlInUse(_) => "url-in-use",
+            Self::UrlUnconfirmed(_) => "url-unconfirmed",
+            Self::Unreachable(_) => "unreachable",
+            Self::AddedAsVoter => "added-as-voter",
+            Self::NotListed => "not-listed",
         }
     }
 }
@@ -108,9 +139,9 @@ impl fmt::Display for WaitReason {
             ),
             Self::NoQuorum(error) => write!(
                 f,
-                "the cluster has no quorum, or its client URLs cannot be reached ({error}). Start \
-                 the members that have data. If a majority has lost its data, start the most \
-                 recent survivor once with --force-new-cluster, or restore a backup"
+                "the cluster has no quorum ({error}). Start the members that have data. If a \
+                 majority has lost its data, start the most recent survivor once with \
+                 --force-new-cluster, or restore a backup"
             ),
             Self::Credentials(error) => write!(
                 f,
@@ -140,7 +171,52 @@ impl fmt::Display for WaitReason {
             Self::Removed => write!(
                 f,
                 "the member was removed from the cluster. To join again, stop it, delete its data \
-                 directory or volume, and start it"
+                 directory or volume, and its --wal-dir if it has one, and start it"
+            ),
+            Self::ClusterOutsideSeeds(RaftDial { cluster, authority, caller_urls, .. }) => write!(
+                f,
+                "cluster {cluster} runs at {} and expects a member at {authority}. To join it, \
+                 list its members in --initial-cluster. If it is the wrong one, stop it or remove \
+                 that member from it",
+                caller_urls.join(",")
+            ),
+            Self::FounderLacksFlag { founder, seed, flag } => write!(
+                f,
+                "{seed} has {flag}, but {founder}, which founds the cluster, does not. Give it to \
+                 {founder} too, or to no member"
+            ),
+            Self::UrlInUse(url) => write!(
+                f,
+                "another process responds at this member's peer URL {url}. If this one is a copy, \
+                 give it a name and URLs of its own. If it is the successor, make the URL lead here"
+            ),
+            Self::UrlUnconfirmed(urls) => write!(
+                f,
+                "neither this process nor the cluster reaches it at its peer URL ({}), so the \
+                 entry may be another machine's. Check the URL, its name and --listen-peer-urls",
+                list(urls)
+            ),
+            Self::Unreachable(error) => write!(
+                f,
+                "the cluster was found, but calls to it fail ({error}). That is normal during an \
+                 election. If it lasts, check the members' advertised URLs, DNS, firewalls and TLS"
+            ),
+            Self::VotersSilent(names) => write!(
+                f,
+                "a quorum needs voters that do not respond ({}). Start the members that have data, \
+                 and check the network",
+                names.join(", ")
+            ),
+            Self::AddedAsVoter => write!(
+                f,
+                "this member was added as a voter, and the quorum needs it. Start the members that \
+                 are down. If it has never run since `member add`, start it once without \
+                 --self-join, with --initial-cluster-state=existing"
+            ),
+            Self::NotListed => write!(
+                f,
+                "the members that respond do not know this new member. If that lasts, as after a \
+                 restore, stop it, delete its data directory and any --wal-dir, and start it"
             ),
         }
     }
