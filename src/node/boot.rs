@@ -11,6 +11,7 @@ mod advice;
 mod install;
 mod preflight;
 mod promotions;
+mod survivor;
 mod upgrade;
 
 pub use self::install::installer;
@@ -43,7 +44,7 @@ use rusd_storage::checkpoint::{self, Checkpoint, Way};
 use rusd_storage::datadir::DataDir;
 use rusd_storage::engine::Engine;
 use rusd_storage::import;
-use rusd_storage::markers::LostEntryMarker;
+use rusd_storage::markers::{LostEntryMarker, WaitingMarker};
 use rusd_storage::recovery::execute::{self, Result};
 use rusd_storage::recovery::{Facts, Outcome, Plan, find_damage};
 use rusd_storage::wal::{self, Inspected, Metadata, Wal, WalError, WalReader};
@@ -116,6 +117,9 @@ fn recover(config: &Config, ask: &dyn Ask, damage: Option<&str>) -> Result<Boote
         if dir.database().is_some() {
             return Err(without_log(&dir, &wal_dir).into());
         }
+        if config.force_new_cluster {
+            survivor::check_empty(&dir)?;
+        }
         let settled = discovery::settle(config)?;
         remotes = start_new(&settled, &wal_dir, ask)?;
     } else if !(config.discovery.is_empty() && config.discovery_config.endpoints.is_empty()) {
@@ -128,6 +132,9 @@ fn recover(config: &Config, ask: &dyn Ask, damage: Option<&str>) -> Result<Boote
         pinned_path::pin(&wal_dir).map_err(|error| format!("{}: {error}", wal_dir.display()))?;
     let check = |dir: &_| preflight::check(config, dir, read_log(config, &wal_dir)?, damage, ask);
     let mut checked = check(&dir)?;
+    if existed && config.force_new_cluster {
+        survivor::check(&dir, &checked)?;
+    }
     if checked.plan.outcome == Outcome::RestartWal {
         let Preflight { wal, facts, plan, state, .. } = checked;
         execute::restart_wal(open_log(config, wal)?, &facts, &plan, &state)?;
@@ -151,6 +158,7 @@ fn recover(config: &Config, ask: &dyn Ask, damage: Option<&str>) -> Result<Boote
     };
 
     dir.claim();
+    WaitingMarker::of(&dir.member()).discard();
     checkpoint::remove_temporary(&dir.snap())?;
     let mut wal = open_log(config, found)?;
     if existed && config.force_new_cluster {

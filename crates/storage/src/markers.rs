@@ -185,3 +185,30 @@ impl JoiningMarker {
         remove_durably(&self.path)
     }
 }
+
+/// `member/rusd.waiting`: a process with `--self-join` has waited on this directory while it was
+/// empty. It means nothing once there is a WAL.
+#[derive(Clone, Debug)]
+pub struct WaitingMarker {
+    path: PathBuf,
+}
+
+impl WaitingMarker {
+    pub fn of(member: &Path) -> WaitingMarker {
+        WaitingMarker { path: member.join("rusd.waiting") }
+    }
+
+    pub fn exists(&self) -> bool {
+        self.path.exists()
+    }
+
+    /// Creates it, durably.
+    pub fn write(&self) -> io::Result<()> {
+        write_durably(&self.path, "")
+    }
+
+    /// Removes it if that is possible. One that stays beside a WAL does no harm.
+    pub fn discard(&self) {
+        let _ = fs::remove_file(&self.path);
+    }
+}

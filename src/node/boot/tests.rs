@@ -10,6 +10,7 @@ use rusd_config::testing::serve as config_of;
 use rusd_mvcc::backend::{Backend as _, Batch, Bucket, RowReader as _};
 use rusd_pb::mvccpb::KeyValue;
 use rusd_pb::raftpb::HardState;
+use rusd_storage::markers::JoiningMarker;
 use rusd_storage::snap::{self, Snap};
 
 /// No member is there.
@@ -48,6 +49,27 @@ fn write_cluster(config: &Config, committed: u64) -> MemberId {
     let state = HardState { commit: committed, ..state };
     wal.save(Some(&state), &entries, true).unwrap();
     MemberId(metadata.node_id)
+}
+
+#[test]
+fn boot_forced_rejects_a_member_that_was_still_joining() {
+    let dir = tempfile::tempdir().unwrap();
+    let forced = config(dir.path(), &["--force-new-cluster"]);
+    let (member, wal) = (dir.path().join("member"), dir.path().join("member/wal"));
+    let rejects = |why: &str| assert!(boot(&forced, &Nobody).err().unwrap().contains(why));
+    std::fs::create_dir(&member).unwrap();
+    WaitingMarker::of(&member).write().unwrap();
+    rejects("has no data");
+    Wal::create(&wal, Metadata { node_id: 1, cluster_id: 9 }).unwrap();
+    rejects("has no data");
+    JoiningMarker::of(&member).write().unwrap();
+    std::fs::remove_dir_all(&wal).unwrap();
+    write_cluster(&forced, 0);
+    rejects("may lack any part");
+    std::fs::remove_dir_all(&wal).unwrap();
+    write_cluster(&forced, 3);
+    boot(&forced, &Nobody).unwrap().engine.close().unwrap();
+    assert!(!WaitingMarker::of(&member).exists());
 }
 
 #[test]
