@@ -170,7 +170,7 @@ async fn serve_member(
         stop.serving();
         let ready = async {
             if let Some((self_join, marker)) = joining {
-                self_join.finish(&member.lifecycle, marker).await;
+                self_join.finish(&member.lifecycle, &member.shutdown, marker).await;
             }
             rusd_obs::systemd::notify("READY=1");
         };

@@ -7,7 +7,7 @@ use crate::grpc::port::{HttpPort, Port, RejectCalls};
 use crate::grpc::traces::{self, Tracer};
 use crate::grpc::{self, GrpcOptions, Reads};
 use crate::http;
-use crate::http::waiting::WaitStatus;
+use crate::http::waiting::{PeerPortEnv, WaitStatus};
 use crate::node::scrape::{self, Scrape};
 use crate::node::start::Member;
 use crate::v2http;
@@ -176,13 +176,15 @@ pub fn waiting(
     tls: &Tls,
     listeners: &Listeners,
     status: watch::Receiver<WaitStatus>,
+    env: Arc<dyn PeerPortEnv>,
 ) -> watch::Sender<bool> {
     let Listeners { peer, clients, metrics } = listeners.clone();
     let (serving, pages) =
         (watch::Sender::new(false), http::waiting::client_router(status.clone()));
+    let peer_router = http::waiting::peer_router(status, env);
     for (url, listener) in peer {
         let options = ServeOptions { peer: true, ..options_for(&url, &tls.peer) };
-        spawn(listener, options, http::waiting::peer_router(status.clone()), serving.subscribe());
+        spawn(listener, options, peer_router.clone(), serving.subscribe());
     }
     for (url, listener) in metrics {
         spawn(listener, options_for(&url, &tls.client), pages.clone(), serving.subscribe());

@@ -82,7 +82,7 @@ pub(super) async fn read_all(body: Incoming, limit: usize, wait: Duration) -> io
     Ok(whole.map_err(|_| timed_out("response"))?.map_err(io::Error::other)?.to_bytes())
 }
 
-async fn get(
+pub(super) async fn get(
     connector: &Connector,
     url: &Url,
     path: &str,

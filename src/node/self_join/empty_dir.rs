@@ -1,5 +1,6 @@
 //! Gives an empty data directory its first log. Everything here blocks.
 
+use super::data_paths::DataPaths;
 use super::membership_client::ROOT;
 use super::random;
 use crate::node::boot;
@@ -14,7 +15,7 @@ use rusd_state::auth::password;
 use rusd_storage::datadir::DataDir;
 use rusd_storage::founding::Founding;
 use rusd_storage::import;
-use rusd_storage::markers::JoiningMarker;
+use rusd_storage::markers::{JoiningMarker, WaitingMarker};
 use rusd_storage::wal::{Metadata, SEGMENT_BYTES, Wal};
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -29,6 +30,7 @@ const FREE_BYTES_MIN: u64 = 2 * SEGMENT_BYTES;
 pub struct EmptyDir {
     dir: Arc<DataDir>,
     wal_dir: PathBuf,
+    paths: DataPaths,
 }
 
 impl EmptyDir {
@@ -55,15 +57,23 @@ impl EmptyDir {
         let readable = DirBuilder::new().mode(0o700).recursive(true).create(&wal_dir);
         let readable = readable.and_then(|()| std::fs::read_dir(&wal_dir));
         readable.map_err(|error| format!("{}: {error}", wal_dir.display()))?;
-        Ok(Some(EmptyDir { dir: Arc::new(dir), wal_dir }))
+        if let Err(error) = WaitingMarker::of(&dir.member()).write() {
+            tracing::warn!(%error, "failed to write rusd.waiting");
+        }
+        Ok(Some(EmptyDir { dir: Arc::new(dir), wal_dir, paths: DataPaths::of(config) }))
     }
 
-    pub fn has_wal(&self) -> bool {
-        Wal::exists(&self.wal_dir)
+    /// Fails unless the configured paths still lead to this directory, and it is still empty.
+    pub fn check_unchanged(&self) -> Result<(), String> {
+        if self.paths.has_data() || !self.paths.lead_to(&self.dir.snap()) {
+            return Err("the data directory has changed".to_owned());
+        }
+        Ok(())
     }
 
     /// Fails if a WAL cannot be created.
     pub fn check_writable(&self) -> Result<(), String> {
+        self.check_unchanged()?;
         let dir = self.wal_dir.display();
         let space = tempfile::tempfile_in(&self.wal_dir)
             .and_then(|file| Ok(rustix::fs::fstatvfs(file)?))
@@ -78,6 +88,7 @@ impl EmptyDir {
 
     /// IMPORTANT: before the WAL, or a crash would leave a learner that nobody promotes.
     fn mark_joining(&self) -> Result<(), String> {
+        self.check_unchanged()?;
         let member = self.dir.member();
         JoiningMarker::of(&member).write().map_err(|error| format!("{}: {error}", member.display()))
     }
@@ -95,13 +106,12 @@ impl EmptyDir {
         Ok(())
     }
 
-    /// Begins the log of a cluster of one. With `root_password` it has authentication enabled.
+    /// Begins the log of a cluster of one. `requests` are its first entries.
     pub fn found(
         &self,
-        config: &Config,
         peer_urls: Vec<String>,
         snapshot: Option<&Path>,
-        root_password: Option<&str>,
+        requests: Vec<Bytes>,
     ) -> Result<(), String> {
         self.check_writable()?;
         // New IDs, so that a volume of an earlier cluster with the same flags is rejected.
@@ -109,8 +119,6 @@ impl EmptyDir {
         let id = identity::member_id(&peer_urls, &salt.to_string());
         // Without a name: it counts as started only once it has published its client URLs.
         let founder = &Member { id: id.0, peer_urls, ..Member::default() };
-        let requests = root_password.map(|password| enable_auth(password, config.bcrypt_cost));
-        let requests = requests.transpose()?.unwrap_or_default();
         self.mark_joining()?;
         let metadata = Founding { founder, snapshot, requests }
             .write(&self.dir.snap(), &self.wal_dir)
@@ -127,23 +135,16 @@ impl EmptyDir {
 
 /// The requests that give root this password and enable authentication. On a snapshot that has it
 /// enabled already they are denied, and change nothing.
-fn enable_auth(root_password: &str, bcrypt_cost: u32) -> Result<Vec<Bytes>, String> {
+pub fn enable_auth(root_password: &str, bcrypt_cost: u32) -> Result<Vec<Bytes>, String> {
     let hash = password::hash(root_password.as_bytes(), bcrypt_cost, random()?)
         .map_err(|error| format!("--self-join-password-file: {}", error.text()))?;
     let hashed_password = password::to_request(&hash);
     let mut requests: [rpc::InternalRaftRequest; 5] = Default::default();
-    let [add_user, set_password, add_role, grant, enable] = &mut requests;
-    add_user.auth_user_add = Some(rpc::AuthUserAddRequest {
-        name: ROOT.into(),
-        hashed_password: hashed_password.clone(),
-        ..Default::default()
-    });
-    // A snapshot may have the user already.
-    set_password.auth_user_change_password = Some(rpc::AuthUserChangePasswordRequest {
-        name: ROOT.into(),
-        hashed_password,
-        ..Default::default()
-    });
+    let [delete_user, add_user, add_role, grant, enable] = &mut requests;
+    // A snapshot's root is replaced: one that was created without a password cannot be given one.
+    delete_user.auth_user_delete = Some(rpc::AuthUserDeleteRequest { name: ROOT.into() });
+    add_user.auth_user_add =
+        Some(rpc::AuthUserAddRequest { name: ROOT.into(), hashed_password, ..Default::default() });
     add_role.auth_role_add = Some(rpc::AuthRoleAddRequest { name: ROOT.into() });
     grant.auth_user_grant_role =
         Some(rpc::AuthUserGrantRoleRequest { user: ROOT.into(), role: ROOT.into() });

@@ -1,6 +1,6 @@
 //! etcd's membership calls, made as root at another member's client URL.
 
-use super::AddedLearner;
+use super::{AddedLearner, identify};
 use rpc::cluster_client::ClusterClient;
 use rusd_base::ids::{ClusterId, MemberId};
 use rusd_client::{Client, ConnectOptions, Login};
@@ -33,6 +33,10 @@ pub fn root_password(settings: &SelfJoinConfig) -> Result<Option<String>, WaitRe
     }
 }
 
+pub fn call_timeout(config: &Config) -> Duration {
+    CALL_TIMEOUT_BASE + 2 * Duration::from_millis(config.election_timeout_ms)
+}
+
 /// A connection to one client URL of the cluster with a known ID.
 pub struct MembershipClient {
     client: Client,
@@ -42,14 +46,14 @@ pub struct MembershipClient {
 }
 
 impl MembershipClient {
-    /// Starts to connect. Fails only if the files with the credentials cannot be used.
-    pub fn connect(
+    /// Connects, and checks that `url` leads to `cluster`, which has these `voters` or more.
+    pub async fn connect(
         config: &Config,
         settings: &SelfJoinConfig,
         url: &str,
-        cluster: ClusterId,
+        (cluster, voters): (ClusterId, &[Member]),
     ) -> Result<MembershipClient, WaitReason> {
-        let timeout = CALL_TIMEOUT_BASE + 2 * Duration::from_millis(config.election_timeout_ms);
+        let timeout = call_timeout(config);
         let is_self_signed = config.client_tls.auto_tls && config.client_tls.is_empty();
         let options = ConnectOptions {
             endpoints: vec![url.to_owned()],
@@ -65,7 +69,24 @@ impl MembershipClient {
         };
         let client = Client::connect(&options, &options.endpoints)
             .map_err(|error| WaitReason::Credentials(error.to_string()))?;
-        Ok(MembershipClient { client, url: url.to_owned(), cluster, timeout })
+        let client = MembershipClient { client, url: url.to_owned(), cluster, timeout };
+        client.check_identity(voters.len() <= config.initial_cluster.len() / 2).await?;
+        Ok(client)
+    }
+
+    /// IMPORTANT: before the first call of `self.client`, which sends the password.
+    async fn check_identity(&self, may_await_voters: bool) -> Result<(), WaitReason> {
+        let status = identify::status_header(self.client.members(), self.timeout).await;
+        match status.map_err(|error| self.failure(&error, WaitReason::Unreachable)) {
+            Err(WaitReason::Credentials(_)) => {}
+            header => return self.check_cluster(header?),
+        }
+        match identify::watch_header(self.client.members(), self.timeout).await {
+            // The members of a new cluster serve no watch until enough others have joined.
+            None if may_await_voters => Ok(()),
+            None => Err(self.failure("it does not name its cluster", WaitReason::Unreachable)),
+            header => self.check_cluster(header),
+        }
     }
 
     /// The linearizable member list.
@@ -73,7 +94,7 @@ impl MembershipClient {
         let call = async |members, request| ClusterClient::new(members).member_list(request).await;
         let request = rpc::MemberListRequest { linearizable: true };
         let response = self.client.unary(self.timeout, request, call).await;
-        let response = response.map_err(|error| self.failure(&error, WaitReason::NoQuorum))?;
+        let response = response.map_err(|error| self.failure(&error, WaitReason::Unreachable))?;
         self.check_cluster(response.header)?;
         Ok(response.members.into_iter().map(Member::from).collect())
     }

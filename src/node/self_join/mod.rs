@@ -3,31 +3,33 @@
 //! [`SelfJoin::initialize`] runs before the recovery, and gives an empty directory its first log.
 //! [`SelfJoin::finish`] runs beside the actors, until the new member may serve clients.
 
+mod data_paths;
 mod empty_dir;
+mod finish;
+mod identify;
 mod membership_client;
+mod peer_port;
+mod replace;
 mod status;
 
+use self::data_paths::DataPaths;
 use self::empty_dir::EmptyDir;
-use self::membership_client::MembershipClient;
+use self::peer_port::PeerPort;
 use self::status::StatusReporter;
-use crate::actors::node_state::{NodeState, PublishedLifecycle, Publisher};
 use crate::node::serve::{self, Listeners, Tls};
-use crate::node::{glue, join};
-use futures_util::StreamExt as _;
 use futures_util::future::join_all;
-use futures_util::stream::FuturesUnordered;
 use ring::rand::{SecureRandom as _, SystemRandom};
+use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::ids::{ClusterId, MemberId};
 use rusd_base::url::Url;
 use rusd_cluster::members::Member;
-use rusd_cluster::self_join::{EmptyMember, JoinChange, JoinPhase, ProbeOutcome, WaitReason};
+use rusd_cluster::self_join::{EmptyMember, FoundingFlags, ProbeOutcome, SeedState, WaitReason};
 use rusd_config::self_join::SelfJoinConfig;
 use rusd_config::settings::{ClusterState, Config};
-use rusd_rafthttp::seed_probe;
-use rusd_storage::markers::JoiningMarker;
+use rusd_rafthttp::seed_probe::{self, EmptyResponse};
 use rusd_transport::tls::Connector;
-use std::collections::BTreeSet;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// The pause between attempts grows by the step, up to the maximum. Attempts never end, since a
@@ -36,8 +38,8 @@ const RETRY_PAUSE_STEP: Duration = Duration::from_millis(50);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The pause after a failed founding, each attempt at which may read a whole snapshot.
 const FOUNDING_RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// How often a new member reads the applied membership.
-const PHASE_INTERVAL: Duration = Duration::from_millis(50);
+/// Before a founding, a process listens for Raft dials this much longer than one of them may hang.
+const LISTEN_TIME_BASE: Duration = Duration::from_secs(1);
 /// Each step of a probe may take this much longer than an election timeout, as a peer's dial does.
 const PROBE_TIMEOUT_BASE: Duration = Duration::from_secs(1);
 
@@ -47,6 +49,7 @@ pub struct SelfJoin<'a> {
     settings: SelfJoinConfig,
     connector: Connector,
     status: StatusReporter,
+    peer_port: Arc<PeerPort>,
 }
 
 /// The response to this member's MemberAdd.
@@ -59,7 +62,8 @@ struct AddedLearner {
 impl<'a> SelfJoin<'a> {
     /// `connector` reaches the peer ports.
     pub fn new(config: &'a Config, settings: SelfJoinConfig, connector: Connector) -> Self {
-        SelfJoin { config, settings, connector, status: StatusReporter::default() }
+        let peer_port = Arc::new(PeerPort::new(DataPaths::of(config)));
+        SelfJoin { config, settings, connector, status: StatusReporter::default(), peer_port }
     }
 
     /// If the data directory is empty, waits until it can found or join the cluster, and writes the
@@ -69,24 +73,59 @@ impl<'a> SelfJoin<'a> {
         tls: &Tls,
         listeners: &Listeners,
     ) -> Result<Option<Vec<Member>>, String> {
-        let config = self.config.clone();
-        let Some(dir) = blocking(move || EmptyDir::open(&config)).await? else { return Ok(None) };
+        let Some(mut dir) = self.open_dir().await? else { return Ok(None) };
         let (mut own, mut pause) = (self.empty_member()?, Duration::ZERO);
-        self.status.set_report(Some(own.report()));
+        own.set_flags(&self.config.name, Some(self.flags()));
+        self.publish_report(&own);
         self.status.wait(WaitReason::Probing);
-        let _serving = serve::waiting(tls, listeners, self.status.subscribe());
+        let _serving =
+            serve::waiting(tls, listeners, self.status.subscribe(), self.peer_port.clone());
+        let listen_until = SystemClock.now() + LISTEN_TIME_BASE + self.probe_timeout();
         loop {
-            match self.attempt(&mut own, &dir).await {
+            match self.attempt(&mut own, &dir, listen_until).await {
                 Ok(peers) => {
                     self.status.set_report(None);
                     return Ok(Some(peers));
                 }
-                // The directory is no longer empty, and only the recovery may judge it.
-                Err(reason) if dir.has_wal() => return Err(reason.to_string()),
                 Err(reason) => self.status.wait(reason),
             }
             back_off(&mut pause).await;
+            let checked = dir.clone();
+            if blocking(move || checked.check_unchanged()).await.is_err() {
+                drop(dir);
+                let Some(reopened) = self.reopen_dir().await? else { return Ok(None) };
+                dir = reopened;
+            }
         }
+    }
+
+    async fn open_dir(&self) -> Result<Option<EmptyDir>, String> {
+        let config = self.config.clone();
+        blocking(move || EmptyDir::open(&config)).await
+    }
+
+    /// Opens what the configured paths lead to now, once nobody copies files there.
+    async fn reopen_dir(&self) -> Result<Option<EmptyDir>, String> {
+        self.status.set_report(None);
+        loop {
+            tracing::warn!(
+                "self-join: the data directory has changed; waiting until it is at rest"
+            );
+            let paths = DataPaths::of(self.config);
+            if blocking(move || Ok(paths.are_quiet())).await? {
+                return self.open_dir().await;
+            }
+        }
+    }
+
+    fn flags(&self) -> FoundingFlags {
+        let SelfJoinConfig { snapshot, password_file, .. } = &self.settings;
+        FoundingFlags { has_snapshot: snapshot.is_some(), has_password: password_file.is_some() }
+    }
+
+    fn publish_report(&self, own: &EmptyMember) {
+        let (report, flags) = (own.report().clone(), Some(self.flags()));
+        self.status.set_report(Some(EmptyResponse { report, flags }));
     }
 
     fn empty_member(&self) -> Result<EmptyMember, String> {
@@ -98,127 +137,75 @@ impl<'a> SelfJoin<'a> {
         Ok(EmptyMember::new(&config.name, seeds.collect(), token, self.settings.may_found, nonce))
     }
 
+    fn probe_timeout(&self) -> Duration {
+        PROBE_TIMEOUT_BASE + Duration::from_millis(self.config.election_timeout_ms)
+    }
+
+    /// Probes the other seeds, and gives `own` their flags and the dials that have arrived.
+    async fn probe_seeds(&self, own: &mut EmptyMember) -> Vec<SeedState> {
+        let probes = own.other_seeds().map(async |(name, urls)| {
+            let probe = seed_probe::probe_with_flags(&self.connector, urls, self.probe_timeout());
+            (name.clone(), probe.await)
+        });
+        let (responses, mut round) = (join_all(probes).await, Vec::new());
+        for (name, (state, flags)) in responses {
+            own.set_flags(&name, flags);
+            round.push(state);
+        }
+        own.set_dials(self.peer_port.recent_dials());
+        round
+    }
+
+    async fn probe_own_urls(&self, own: &EmptyMember) -> Vec<SeedState> {
+        let probe = |url| seed_probe::probe(&self.connector, url, self.probe_timeout());
+        join_all(own.peer_urls().chunks(1).map(probe)).await
+    }
+
     /// One round of probes, and what follows from it.
     async fn attempt(
         &self,
         own: &mut EmptyMember,
         dir: &EmptyDir,
+        listen_until: Instant,
     ) -> Result<Vec<Member>, WaitReason> {
-        let timeout = PROBE_TIMEOUT_BASE + Duration::from_millis(self.config.election_timeout_ms);
-        let probes =
-            own.other_seeds().map(|(_, urls)| seed_probe::probe(&self.connector, urls, timeout));
-        let outcome = own.after_probes(&join_all(probes).await);
-        self.status.set_report(Some(own.report()));
+        let round = self.probe_seeds(own).await;
+        let outcome = own.after_probes(&round);
+        self.publish_report(own);
         match outcome {
             ProbeOutcome::Wait(reason) => Err(reason),
+            ProbeOutcome::Found if SystemClock.now() < listen_until => {
+                sleep(listen_until.saturating_duration_since(SystemClock.now())).await;
+                Err(WaitReason::Probing)
+            }
             ProbeOutcome::Found => self.found(own, dir.clone()).await.map(|()| Vec::new()),
             ProbeOutcome::Join(cluster, contacts) => {
-                // A learner that cannot start would keep other members from joining.
-                let checked = dir.clone();
-                blocking(move || checked.check_writable()).await.map_err(WaitReason::Storage)?;
                 let AddedLearner { cluster, id, members } =
-                    self.join(own, cluster, &contacts).await?;
+                    self.join(own, dir, &round, (cluster, &contacts)).await?;
                 let dir = dir.clone();
                 blocking(move || dir.join(cluster, id)).await.map_err(WaitReason::Storage)?;
+                if let Some(path) = &self.settings.snapshot {
+                    let snapshot = path.display();
+                    tracing::info!(%snapshot, "self-join: only a founder reads the snapshot");
+                }
                 Ok(members)
             }
         }
     }
 
     async fn found(&self, own: &EmptyMember, dir: EmptyDir) -> Result<(), WaitReason> {
-        let password = membership_client::root_password(&self.settings)?;
-        let (config, urls) = (self.config.clone(), own.peer_urls().to_vec());
-        let snapshot = self.settings.snapshot.clone();
-        let found = move || dir.found(&config, urls, snapshot.as_deref(), password.as_deref());
+        own.check_own_urls(&self.probe_own_urls(own).await, None)?;
+        let mut requests = Vec::new();
+        if let Some(password) = membership_client::root_password(&self.settings)? {
+            let cost = self.config.bcrypt_cost;
+            let hashed = blocking(move || empty_dir::enable_auth(&password, cost)).await;
+            requests = hashed.map_err(WaitReason::Credentials)?;
+        }
+        let (urls, snapshot) = (own.peer_urls().to_vec(), self.settings.snapshot.clone());
+        let found = move || dir.found(urls, snapshot.as_deref(), requests);
         let Err(reason) = blocking(found).await.map_err(WaitReason::Storage) else { return Ok(()) };
         self.status.wait(reason.clone());
         sleep(FOUNDING_RETRY_PAUSE).await;
         Err(reason)
-    }
-
-    /// Lists the members at all contacts at once, and tries those that respond in turn: each
-    /// judges a change by its own connections.
-    async fn join(
-        &self,
-        own: &EmptyMember,
-        cluster: ClusterId,
-        contacts: &[Member],
-    ) -> Result<AddedLearner, WaitReason> {
-        let urls = BTreeSet::from_iter(contacts.iter().flat_map(|member| &member.client_urls));
-        let mut lists = FuturesUnordered::from_iter(urls.into_iter().map(async |url| {
-            let client = MembershipClient::connect(self.config, &self.settings, url, cluster)?;
-            client.list().await.map(|members| (client, members))
-        }));
-        let mut reason = WaitReason::NoQuorum("no other voter has started".to_owned());
-        while let Some(listed) = lists.next().await {
-            match listed {
-                Ok((client, members)) => match self.replace_entry(own, &client, members).await {
-                    Ok(added) => return Ok(added),
-                    Err(failure) => reason = failure,
-                },
-                // A member that is down says less than one that has responded.
-                Err(failure) if matches!(reason, WaitReason::NoQuorum(_)) => reason = failure,
-                Err(_) => {}
-            }
-        }
-        Err(reason)
-    }
-
-    async fn replace_entry(
-        &self,
-        own: &EmptyMember,
-        client: &MembershipClient,
-        mut members: Vec<Member>,
-    ) -> Result<AddedLearner, WaitReason> {
-        let change = own.next_change(&members)?;
-        members.retain(|member| member.is_started() && !own.is_former_entry(member));
-        let peers = glue::AskPeers::new(self.connector.clone());
-        if blocking(move || Ok(join::is_joinable(&Vec::from_iter(&members), &peers))).await
-            != Ok(true)
-        {
-            return Err(WaitReason::IncompatibleVersion);
-        }
-        if let JoinChange::Remove(former) = change {
-            client.remove(former).await?;
-            tracing::warn!("member-id" = %former, "self-join: removed this member's former entry");
-        }
-        client.add_learner(own.peer_urls()).await
-    }
-
-    /// Promotes a new member once it has caught up, and returns when it serves clients.
-    pub async fn finish(&self, state: &Publisher<PublishedLifecycle>, marker: JoiningMarker) {
-        let (mut pause, seed_count) = (Duration::ZERO, self.config.initial_cluster.len());
-        while let Some(phase) = JoinPhase::of(state.member_id, &state.store.members(), seed_count) {
-            state.report_join(Some(phase));
-            if phase != JoinPhase::Promoting {
-                self.status.wait(WaitReason::Joining(phase));
-                sleep(PHASE_INTERVAL).await;
-                continue;
-            }
-            self.status.wait(self.promote(state).await.err().unwrap_or(WaitReason::Joining(phase)));
-            back_off(&mut pause).await;
-        }
-        if let Err(error) = blocking(move || marker.remove().map_err(|it| it.to_string())).await {
-            tracing::warn!(error, "failed to remove rusd.joining; the next start tries again");
-        }
-        self.status.done();
-        state.report_join(None);
-    }
-
-    /// Calls the leader first: with authentication, etcd before 3.5.28 cannot forward a promotion.
-    async fn promote(&self, state: &NodeState) -> Result<(), WaitReason> {
-        let mut voters = Vec::from_iter(state.store.members().iter().cloned());
-        let leader = state.raft.standing().leader;
-        voters.retain(|member| !member.is_learner);
-        voters.sort_by_key(|member| member.id != leader.0);
-        let mut first_failure = None;
-        for url in voters.iter().flat_map(|member| &member.client_urls) {
-            let client =
-                MembershipClient::connect(self.config, &self.settings, url, state.cluster_id)?;
-            let Err(failure) = client.promote(state.member_id).await else { return Ok(()) };
-            first_failure.get_or_insert(failure);
-        }
-        first_failure.map_or(Ok(()), Err)
     }
 
     /// Keeps a removed member alive and not ready, until `stop`. If it exited, it would be
@@ -233,7 +220,8 @@ impl<'a> SelfJoin<'a> {
                 bound => break bound?,
             }
         };
-        let _serving = serve::waiting(tls, &listeners, self.status.subscribe());
+        let _serving =
+            serve::waiting(tls, &listeners, self.status.subscribe(), self.peer_port.clone());
         let report = async {
             loop {
                 self.status.wait(WaitReason::Removed);

@@ -3,21 +3,26 @@
 use crate::http::waiting::WaitStatus;
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_cluster::lifecycle::JOINING;
-use rusd_cluster::self_join::{EmptyReport, WaitReason};
+use rusd_cluster::self_join::WaitReason;
 use rusd_obs::metrics::metrics;
 use rusd_obs::systemd;
+use rusd_rafthttp::seed_probe::EmptyResponse;
 use std::cell::Cell;
+use std::mem::{Discriminant, discriminant};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// How often a reason that lasts is logged again.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 
+/// A reason without its details. Some variants share a label, and one has several.
+type ReasonKind = (Discriminant<WaitReason>, &'static str);
+
 /// The owner of a process's [`WaitStatus`].
 pub struct StatusReporter {
     status: watch::Sender<WaitStatus>,
-    /// The label of the reason that was logged last, and when.
-    logged: Cell<Option<(&'static str, Instant)>>,
+    /// The kind of reason that was logged last, and when.
+    logged: Cell<Option<(ReasonKind, Instant)>>,
 }
 
 impl Default for StatusReporter {
@@ -32,15 +37,16 @@ impl StatusReporter {
         self.status.subscribe()
     }
 
-    pub fn set_report(&self, report: Option<&EmptyReport>) {
-        self.status.send_modify(|status| status.report = report.cloned());
+    pub fn set_report(&self, report: Option<EmptyResponse>) {
+        self.status.send_modify(|status| status.report = report);
     }
 
     /// The member waits for this reason, now or still.
     pub fn wait(&self, reason: WaitReason) {
         let (label, now) = (reason.label(), SystemClock.now());
-        if self.logged.get().is_none_or(|(last, at)| last != label || now - at >= REPEAT_INTERVAL) {
-            self.logged.set(Some((label, now)));
+        let kind = (discriminant(&reason), label);
+        if self.logged.get().is_none_or(|(last, at)| last != kind || now - at >= REPEAT_INTERVAL) {
+            self.logged.set(Some((kind, now)));
             match reason {
                 WaitReason::Probing | WaitReason::Joining(_) => {
                     tracing::info!(reason = label, "self-join: {reason}");

@@ -1,13 +1,16 @@
 //! `--self-join`: members found a cluster, replace themselves, and wait where that is not safe.
 
-use super::daemon::{Member, leader, members, single, start};
+use super::daemon::{Member, joiner, leader, members, single, start};
 use super::load::{Load, assert_all_there, read};
-use super::membership::once_healthy;
+use super::membership::{once_healthy, try_add};
 use super::snapshot::snapshot;
 use rusd::pb::etcdserverpb as rpc;
+use rusd::storage::markers::JoiningMarker;
+use rusd::storage::wal::{Metadata, Wal};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::time::{Duration, Instant};
+use tokio::net::{TcpListener, TcpStream};
 use tonic::{Code, Request};
 
 /// How soon after a wiped member's start a small cluster has all its voters again.
@@ -235,6 +238,125 @@ async fn self_join_tells_systemd_why_it_waits_and_is_ready_only_when_it_serves()
     all[..2].iter_mut().for_each(|member| member.start(""));
     assert!(messages.any(|it| it.contains("READY=1")));
     all[2].put("key", "value").await.unwrap();
+}
+
+#[tokio::test]
+async fn self_join_founds_nothing_while_it_is_dialled_and_takes_data_that_comes_back() {
+    let mut all = start(members(2, &[]), "").await;
+    let (first, id) = (all[0].data_dir(), all[0].id().await);
+    all[0].kill();
+    std::fs::rename(&first, first.with_extension("volume")).unwrap();
+    let alone = format!("m0={}", all[0].peer_url);
+    all[0].more("--initial-cluster", &alone);
+    all[0].more("--self-join", "create");
+    // It listens for longer than this, however busy the machine is.
+    all[0].more("--election-timeout", "8000");
+    all[0].start("");
+    all[0].logged("list its members in --initial-cluster").await;
+    let flags = rustix::fs::RenameFlags::EXCHANGE;
+    let (cwd, volume) = (rustix::fs::CWD, first.with_extension("volume"));
+    rustix::fs::renameat_with(cwd, &volume, cwd, &first, flags).unwrap();
+    all[0].ready().await;
+    assert_eq!(all[0].id().await, id);
+}
+
+#[tokio::test]
+async fn self_join_leaves_the_entry_of_a_member_that_runs_elsewhere() {
+    let all = start(members(2, &[]), "").await;
+    let (mut copy, before) = (seeds(1).remove(0), all[0].id().await);
+    copy.more("--initial-advertise-peer-urls", &all[0].peer_url);
+    copy.more("--initial-cluster", &format!("m0={},m1={}", all[0].peer_url, all[1].peer_url));
+    copy.start("");
+    copy.logged("another process responds").await;
+    assert!(all[1].member_list().await.iter().any(|member| member.id == before));
+}
+
+#[tokio::test]
+async fn self_join_learns_of_a_removal_before_its_first_entry() {
+    let voter = single("").await;
+    let mut learner = joiner("m1", &[&voter]);
+    try_add(&voter, &learner.peer_url, true).await.unwrap();
+    let id = voter.member_list().await.iter().find(|member| member.is_learner).unwrap().id;
+    voter.cluster().member_remove(rpc::MemberRemoveRequest { id }).await.unwrap();
+    // Written elsewhere and copied: a child that another test is starting may inherit the lock.
+    let (staging, member) = (tempfile::tempdir().unwrap(), learner.data_dir().join("member"));
+    let metadata = Metadata { node_id: id, cluster_id: cluster_id(&voter).await };
+    Wal::create(staging.path(), metadata).unwrap();
+    let segment = "0000000000000000-0000000000000000.wal";
+    std::fs::create_dir_all(member.join("wal")).unwrap();
+    std::fs::copy(staging.path().join(segment), member.join("wal").join(segment)).unwrap();
+    JoiningMarker::of(&member).write().unwrap();
+    learner.more("--self-join", "join");
+    learner.start("");
+    learner.logged("and its --wal-dir").await;
+}
+
+#[tokio::test]
+async fn self_join_outwaits_a_slow_connection() {
+    let (mut voter, port) = (members(1, &["--auto-tls"]).remove(0), super::daemon::free_port());
+    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let urls = format!("http://127.0.0.1:{},https://127.0.0.1:{port}", voter.client_port);
+    voter.more("--listen-client-urls", &urls);
+    voter.more("--advertise-client-urls", &format!("https://{}", relay.local_addr().unwrap()));
+    voter.run("").await;
+    // A slow handshake stands for a slow name server: it outlasts a call's wait for a connection.
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = relay.accept().await {
+            tokio::spawn(async move {
+                tokio::time::sleep(Duration::from_millis(2200)).await;
+                let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
+                tokio::io::copy_bidirectional(&mut client, &mut server).await
+            });
+        }
+    });
+    let mut new = joiner("m1", &[&voter]);
+    new.more("--self-join=join", "--auto-tls");
+    new.run("").await;
+}
+
+/// Gives a member root's password, and a release whose Status needs a user.
+fn give_password(member: &mut Member, password: &str) {
+    let file = member.data_dir().with_extension("password");
+    std::fs::write(&file, password).unwrap();
+    member.more("--self-join-password-file", file.to_str().unwrap());
+    member.more("--bcrypt-cost", "4");
+    member.more("--etcd-version", "3.6");
+}
+
+#[tokio::test]
+async fn self_join_does_not_log_in_at_a_client_url_of_another_cluster() {
+    let (mut foreign, mut voter) = (seeds(1).remove(0), members(1, &[]).remove(0));
+    give_password(&mut foreign, "theirs");
+    foreign.start("");
+    voter.more("--advertise-client-urls", &format!("http://127.0.0.1:{}", foreign.client_port));
+    voter.run("").await;
+    await_ready(&foreign).await;
+    let mut new = joiner("m1", &[&voter]);
+    give_password(&mut new, "ours");
+    new.more("--self-join", "join");
+    new.start("");
+    // A login would have failed before any response named the cluster.
+    new.logged("belong to different clusters").await;
+}
+
+#[tokio::test]
+async fn self_join_waits_for_the_founders_snapshot_and_gives_its_root_a_password() {
+    let (source, mut all) = (single("").await, seeds(2));
+    let options = Some(rusd::pb::authpb::UserAddOptions { no_password: true });
+    let root = rpc::AuthUserAddRequest { name: "root".into(), options, ..Default::default() };
+    source.auth().user_add(root).await.unwrap();
+    let file = source.data_dir().with_extension("db");
+    std::fs::write(&file, super::check_snapshot::with_checksum(&snapshot(&source).await)).unwrap();
+    all[1].more("--self-join-snapshot", file.to_str().unwrap());
+    for member in &mut all {
+        give_password(member, "secret");
+        member.start("");
+    }
+    all[0].logged("m1 has --self-join-snapshot").await;
+    all[0].kill();
+    all[0].more("--self-join-snapshot", file.to_str().unwrap());
+    all[0].start("");
+    await_ready(&all[1]).await;
 }
 
 #[tokio::test]
