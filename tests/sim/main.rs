@@ -310,6 +310,7 @@ fn revokes_that_a_restarted_lease_keeper_forgets_are_found() {
 fn self_join_keeps_the_invariants_when_volumes_are_lost() {
     let total = play(WIPES_FROM, SEEDS, None).unwrap();
     assert_happened(&total, "founded, joined, wiped, wiped while joining, quorum lost");
+    assert_happened(&total, "stale name, outdated seeds, copied host");
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod history;
 mod lifecycle;
 mod members;
 mod self_join;
+mod self_join_mistakes;
 mod tasks;
 mod watchers;
 mod wipes;

@@ -2,12 +2,13 @@
 //! calls of `src/node/self_join` are events here, which the network may delay or lose.
 
 use super::members::OPERATORS;
+use super::self_join_mistakes::CLUSTER;
 use super::{Event, Node, World};
 use crate::bug::Bug;
 use crate::invariants::Check;
 use crate::member::found;
 use futures_util::FutureExt as _;
-use rusd_base::ids::{ClusterId, MemberId};
+use rusd_base::ids::MemberId;
 use rusd_cluster::members::{self, Member};
 use rusd_cluster::reconfig;
 use rusd_cluster::self_join::{EmptyMember, JoinChange, JoinPhase, ProbeOutcome, SeedState};
@@ -15,10 +16,12 @@ use rusd_pb::raftpb::ConfChange;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 /// The network knows a host without a member by its number plus this.
-const HOST_ADDRESSES: u64 = 10_000;
+pub(super) const HOST_ADDRESSES: u64 = 10_000;
 /// The pause between attempts, and between two checks for a response, in microseconds.
 const RETRY_PAUSE: u64 = 200_000;
 const POLL_PAUSE: u64 = 10_000;
+/// This host is behind NAT, and cannot reach its own peer URL.
+const HOST_BEHIND_NAT: u64 = 2;
 
 /// What runs on a host, and what its volume holds.
 pub(super) enum Host {
@@ -46,7 +49,7 @@ pub(super) enum JoinCall {
 }
 
 /// A host's peer URL, which is also its name.
-fn url(host: u64) -> String {
+pub(super) fn url(host: u64) -> String {
     format!("http://host-{host}:2380")
 }
 
@@ -61,10 +64,14 @@ impl World {
         if !matches!(self.hosts[&host], Host::Down) {
             return;
         }
-        let seeds = self.hosts.keys().map(|host| (url(*host), vec![url(*host)])).collect();
         let nonce = self.chance.below(u64::MAX);
-        self.hosts.insert(host, Host::Empty(EmptyMember::new(&url(host), seeds, "", true, nonce)));
+        self.hosts.insert(host, Host::Empty(self.new_empty_member(host, nonce)));
         self.after(1, Event::Join(host, nonce, JoinStep::Probe(Vec::new())));
+    }
+
+    pub(super) fn new_empty_member(&self, host: u64, nonce: u64) -> EmptyMember {
+        let seeds = self.hosts.keys().map(|host| (url(*host), vec![url(*host)])).collect();
+        EmptyMember::new(&url(host), seeds, "", true, nonce)
     }
 
     fn empty_member(&mut self, host: u64) -> Option<&mut EmptyMember> {
@@ -100,26 +107,34 @@ impl World {
         arrival.filter(|_| self.net.connects(from, to))
     }
 
+    /// A host's address in the network, and its response.
+    pub(super) fn respond_to_probe(&self, host: u64) -> Option<(u64, SeedState)> {
+        match &self.hosts[&host] {
+            Host::Empty(own) => {
+                Some((HOST_ADDRESSES + host, SeedState::Empty(own.report().clone())))
+            }
+            Host::Member(id) if self.is_awake(*id) => {
+                let members = self.process(*id)?.members().iter().cloned().collect();
+                Some((*id, SeedState::InCluster(CLUSTER, members)))
+            }
+            Host::Member(_) | Host::Down => None,
+        }
+    }
+
     fn probe(&mut self, host: u64, mut round: Vec<SeedState>) -> Result<Next, String> {
-        if let Some((seed, other)) = self.hosts.iter().filter(|it| *it.0 != host).nth(round.len()) {
-            let response = match other {
-                Host::Empty(other) => {
-                    Some((HOST_ADDRESSES + seed, SeedState::Empty(other.report().clone())))
-                }
-                Host::Member(id) if self.is_awake(*id) => self.process(*id).map(|it| {
-                    (
-                        *id,
-                        SeedState::InCluster(ClusterId(1), it.members().iter().cloned().collect()),
-                    )
-                }),
-                Host::Member(_) | Host::Down => None,
-            };
+        if let Some(seed) = self.hosts.keys().filter(|it| **it != host).nth(round.len()) {
+            let response = self.respond_to_probe(*seed);
             let arrived = response.and_then(|(from, it)| Some((self.latency(host, from)?, it)));
             let (delay, state) = arrived.unwrap_or((POLL_PAUSE, SeedState::Silent(String::new())));
-            round.push(state);
+            round.push(self.stale_name().unwrap_or(state));
             return Ok(Some((delay, JoinStep::Probe(round))));
         }
-        match self.empty_member(host).expect("it probes").after_probes(&round) {
+        self.check_outdated_seeds(host)?;
+        self.check_misplaced_snapshot(host, &round)?;
+        let dials = self.dials_to(host);
+        let own = self.empty_member(host).expect("it probes");
+        own.set_dials(dials);
+        match own.after_probes(&round) {
             ProbeOutcome::Wait(reason) => self.count(reason.label()),
             ProbeOutcome::Found if self.nodes.is_empty() => {
                 self.count("founded");
@@ -128,6 +143,9 @@ impl World {
                 self.begin_member(host, 1, node);
             }
             ProbeOutcome::Found => self.check_second_founding()?,
+            ProbeOutcome::Join(cluster, _) if cluster != CLUSTER => {
+                return Err(format!("self-join: host {host} joins a foreign cluster"));
+            }
             ProbeOutcome::Join(_, contacts) => {
                 let up = contacts.iter().map(|it| it.id).filter(|id| self.is_awake(*id));
                 if let Some(at) = self.any_of(&Vec::from_iter(up)) {
@@ -145,6 +163,7 @@ impl World {
         call: JoinCall,
         listed: &[Member],
     ) -> Result<Next, String> {
+        self.check_copies(listed)?;
         let own = self.empty_member(host).expect("it has called");
         let change = match call {
             JoinCall::List => own.next_change(listed).map_err(|reason| reason.to_string())?,
@@ -154,6 +173,14 @@ impl World {
                 return Ok(None);
             }
         };
+        let at_own_url = match host {
+            HOST_BEHIND_NAT => SeedState::Silent(String::new()),
+            _ => SeedState::Empty(own.report().clone()),
+        };
+        if let Err(reason) = own.check_own_urls(&[at_own_url], Some(change)) {
+            self.count(reason.label());
+            return Ok(None);
+        }
         self.newest_member += 1;
         let Some(table) = self.process(at).map(|it| it.members()) else { return Ok(None) };
         let reach = |id| self.reach(at, id);
