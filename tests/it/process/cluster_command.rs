@@ -2,7 +2,7 @@
 
 use super::command::{Finished, rusd};
 use super::daemon::{Member, cluster, free_port, members, roles, single, start};
-use super::membership::try_add;
+use super::membership::{once_healthy, try_add};
 
 /// Runs an action as a hook would: with credentials, whether or not they are needed.
 fn run(all: &[Member], line: &str) -> Finished {
@@ -65,6 +65,24 @@ async fn shrink_keeps_the_quorum_and_moves_the_leadership() {
     ];
     assert!(steps.map(|step| output.expect(0, &step).text.rfind(&step)).is_sorted());
     all[kept].put("key", "value").await.unwrap();
+}
+
+#[tokio::test]
+async fn ready_and_shrink_wait_for_a_member_that_is_joining() {
+    let mut all = cluster(2, "").await;
+    let mut empty = members(1, &["--self-join", "join"]).remove(0);
+    empty.start("");
+    empty.measures("rusd_self_join_waiting{reason=\"no-cluster\"}", "1").await;
+    all.push(empty);
+    run(&all, "ready --timeout=2s").expect(1, "runs but has not joined");
+    run(&all, "shrink --keep m0 --timeout=2s").expect(1, "is about to join");
+
+    all[2].kill();
+    once_healthy(async || try_add(&all[0], &all[2].peer_url, true).await).await;
+    run(&all[..2], "ready --timeout=1s").expect(1, "still a learner");
+    run(&all[..2], "ready --members m0,m1,m2 --timeout=1s").expect(1, "still a learner");
+    run(&all[..2], "shrink --keep m0,m1,m2 --timeout=1s").expect(1, "may be m2");
+    assert_eq!(all[0].member_list().await.len(), 3);
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ use rusd_client::{Client, ConnectOptions};
 use rusd_pb::etcdserverpb as rpc;
 use rusd_pb::etcdserverpb::cluster_client::ClusterClient;
 use rusd_pb::etcdserverpb::kv_client::KvClient;
+use rusd_transport::web::{Question, Web};
 use std::net::IpAddr;
 
 /// A voter that has just served a linearizable read.
@@ -75,6 +76,59 @@ pub fn name(member: &rpc::Member) -> String {
     }
 }
 
+/// Those of `names` that no member has.
+pub fn missing_names<'a>(all: &[rpc::Member], names: &'a [String]) -> Vec<&'a str> {
+    let missing = names.iter().filter(|wanted| all.iter().all(|it| name(it) != **wanted));
+    missing.map(String::as_str).collect()
+}
+
+/// Whether a member that has not published its name yet may turn out to be one of `names`. Its host
+/// rules that out only in a cluster whose members are all named after their hosts.
+pub fn may_get_name(member: &rpc::Member, all: &[rpc::Member], names: &[String]) -> bool {
+    let follows_host =
+        |it: &rpc::Member| it.peer_ur_ls.iter().any(|url| host_label(url) == name(it));
+    member.name.is_empty() && !missing_names(all, names).is_empty() && !all.iter().all(follows_host)
+}
+
+/// Whether a member advertises this endpoint, or is named after its host.
+pub fn has_endpoint(member: &rpc::Member, endpoint: &str) -> bool {
+    let is_advertised = member.client_ur_ls.iter().any(|url| authority(url) == authority(endpoint));
+    is_advertised || member.name == host_label(endpoint)
+}
+
+/// Whether the process at an endpoint has `--self-join` and no data, and so will add itself.
+pub async fn is_about_to_join(options: &ConnectOptions, endpoint: &str) -> bool {
+    let metrics = async {
+        let url = Client::connect(options, &[endpoint.to_owned()]).ok()?.members().urls().concat();
+        let (method, uri) = (http::Method::GET, format!("{url}/metrics").parse().ok()?);
+        let request = Question { method, uri, form: String::new(), wait: options.command_timeout };
+        Web::trusting(options.tls(), "").ok()?.ask(&request).await.ok()
+    };
+    let Some(response) = metrics.await else { return false };
+    let text = String::from_utf8_lossy(&response.body);
+    // Only a process with data has an ID.
+    text.contains("\nrusd_self_join_waiting{")
+        && !text.contains("\netcd_server_id{")
+        && !text.contains("reason=\"removed\"")
+}
+
+/// Whether a learner serves serializable reads, as an operator's does and a joining one does not.
+pub async fn serves_as_learner(options: &ConnectOptions, learner: &rpc::Member) -> bool {
+    // A learner accepts no login.
+    let options = &ConnectOptions { login: None, ..options.clone() };
+    let read = async |client: Client| {
+        let key = "health".into();
+        let request = rpc::RangeRequest { key, serializable: true, ..Default::default() };
+        let range = async |channel, request| KvClient::new(channel).range(request).await;
+        Ok(match client.unary(options.command_timeout, request, range).await {
+            Ok(response) => response.header.is_some_and(|it| it.member_id == learner.id),
+            Err(error) => is_auth_error(&error),
+        })
+    };
+    let reads = learner.client_ur_ls.iter().map(|url| call_endpoint(options, url, read));
+    join_all(reads).await.contains(&Ok(true))
+}
+
 /// The `host:port` of a URL or an endpoint.
 pub fn authority(url: &str) -> &str {
     url.split_once("://").map_or(url, |(_, rest)| rest).trim_end_matches('/')
@@ -140,7 +194,25 @@ fn is_auth_error(error: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::host_label;
+    use super::*;
+
+    #[test]
+    fn an_unstarted_member_may_get_a_missing_name_unless_hosts_give_the_names() {
+        let member = |name: &str, host: &str| {
+            let peer_ur_ls = vec![format!("http://{host}:2380")];
+            rpc::Member { name: name.to_owned(), peer_ur_ls, ..Default::default() }
+        };
+        for (hosts, names, expected) in [
+            (["10.0.0.1", "10.0.0.2"], "a,b", true),
+            (["10.0.0.1", "10.0.0.2"], "a", false),
+            (["node-1.example", "node-2.example"], "a,b", true),
+            (["a.example", "c.example"], "a,b", false),
+        ] {
+            let all = [member("a", hosts[0]), member("", hosts[1])];
+            let names = Vec::from_iter(names.split(',').map(str::to_owned));
+            assert_eq!(may_get_name(&all[1], &all, &names), expected, "{hosts:?} {names:?}");
+        }
+    }
 
     #[test]
     fn host_label_is_the_first_label_or_the_address() {

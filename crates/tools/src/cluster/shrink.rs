@@ -6,6 +6,11 @@ use rusd_client::ConnectOptions;
 use rusd_pb::etcdserverpb as rpc;
 use rusd_pb::etcdserverpb::cluster_client::ClusterClient;
 use rusd_pb::etcdserverpb::maintenance_client::MaintenanceClient;
+use std::time::Duration;
+
+/// How soon an empty process with `--self-join` adds itself to a single voter. It retries every two
+/// seconds.
+const REJOIN_TIME: Duration = Duration::from_secs(3);
 
 /// Moves the leadership to a member in `keep`, or else removes one of the others.
 pub async fn step(options: &ConnectOptions, keep: &[String]) -> Result<StepOutcome, String> {
@@ -20,11 +25,16 @@ pub async fn step(options: &ConnectOptions, keep: &[String]) -> Result<StepOutco
     };
     let names = Vec::from_iter(all.iter().map(members::name)).join(", ");
     if all.iter().all(is_kept) {
+        check_nobody_returns(options, &all, keep, 0).await?;
         return Ok(StepOutcome::Done(format!("Members: {names}")));
     }
     if !all.iter().any(|member| is_kept(member) && !member.is_learner) {
         let error = format!("none of --keep is a voter; the members are {names}");
         return Ok(StepOutcome::Failure(error));
+    }
+    if let Some(new) = all.iter().find(|it| !is_kept(it) && members::may_get_name(it, &all, keep)) {
+        let missing = members::missing_names(&all, keep).join(" or ");
+        return Err(format!("{} has not started, and may be {missing}", members::name(new)));
     }
 
     let health = join_all(all.iter().map(|member| members::check_health(options, member))).await;
@@ -41,6 +51,7 @@ pub async fn step(options: &ConnectOptions, keep: &[String]) -> Result<StepOutco
     if kept_healthy.len() <= kept_problems.len() {
         return Err(format!("the kept members would have no quorum: {}", kept_problems.join("; ")));
     }
+    check_nobody_returns(options, &all, keep, kept_problems.len()).await?;
     leaving.sort_by_key(|(_, health)| health.is_ok());
 
     let (successor, voter) = &kept_healthy[0];
@@ -57,5 +68,36 @@ pub async fn step(options: &ConnectOptions, keep: &[String]) -> Result<StepOutco
     let call = async |channel, request| ClusterClient::new(channel).member_remove(request).await;
     let response = voter.client.unary(options.command_timeout, request, call).await;
     response.map_err(|error| format!("cannot remove {name}: {error}"))?;
+    // A surplus process that is no endpoint shows only by joining. The next step must see that.
+    if leaving.len() == 1 && kept_healthy.len() == 1 {
+        tokio::time::sleep(REJOIN_TIME).await;
+    }
     Ok(StepOutcome::Progress(format!("Removed {name} ({id:x})")))
+}
+
+/// Fails if surplus processes without data will add themselves, and the quorum would then need
+/// them. A removal lasts only for a member that has data. `unhealthy` counts kept voters.
+async fn check_nobody_returns(
+    options: &ConnectOptions,
+    all: &[rpc::Member],
+    keep: &[String],
+    unhealthy: usize,
+) -> Result<(), String> {
+    let (kept, leaving): (Vec<_>, Vec<_>) =
+        all.iter().partition(|member| keep.contains(&members::name(member)));
+    let is_surplus = |endpoint: &&String| {
+        !keep.iter().any(|name| name == members::host_label(endpoint))
+            && !all.iter().any(|member| members::has_endpoint(member, endpoint))
+    };
+    let endpoints = options.endpoints.iter().filter(is_surplus);
+    let urls = leaving.iter().filter_map(|member| member.client_ur_ls.first()).chain(endpoints);
+    let checks =
+        urls.map(async |url| members::is_about_to_join(options, url).await.then_some(&**url));
+    let returning = Vec::from_iter(join_all(checks).await.into_iter().flatten());
+    let voters = kept.iter().filter(|member| !member.is_learner).count();
+    if returning.is_empty() || voters - unhealthy > unhealthy + returning.len() {
+        return Ok(());
+    }
+    let urls = returning.join(", ");
+    Err(format!("{urls} is about to join, and the quorum would need it: let it join, or stop it"))
 }
