@@ -62,6 +62,13 @@ groups:
         expr: etcd_server_is_learner{job="etcd"} == 1
         for: 1h
       - alert: EtcdMemberCannotJoin
-        # The reason may change while it waits. A large store takes long to catch up.
-        expr: max without (reason) (rusd_self_join_waiting{job="etcd", reason!="catching-up"}) == 1
+        # The reason may change while it waits. A large store takes long to catch up, which is fine while the
+        # member applies entries, or receives a snapshot that does not keep failing.
+        expr: >-
+          max without (reason) (rusd_self_join_waiting{job="etcd"}) == 1
+          unless on (job, instance) (
+          rusd_self_join_waiting{job="etcd", reason="catching-up"} and on (job, instance) (
+          delta(etcd_server_proposals_applied_total{job="etcd"}[5m]) > 0
+          or (etcd_network_snapshot_receive_inflights_total{job="etcd"} > 0
+          unless increase(etcd_network_snapshot_receive_failures{job="etcd"}[30m]) > 0)))
         for: 10m

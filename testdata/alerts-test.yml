@@ -1,0 +1,24 @@
+# Cases for docs/alerts.yml: promtool test rules testdata/alerts-test.yml
+rule_files: [../docs/alerts.yml]
+tests:
+  - name: a join raises the alert unless it makes progress
+    interval: 1m
+    input_series:
+      - {series: 'rusd_self_join_waiting{job="etcd", instance="stuck", reason="catching-up"}', values: 1+0x20}
+      - {series: 'etcd_server_proposals_applied_total{job="etcd", instance="stuck"}', values: 0+0x20}
+      - {series: 'rusd_self_join_waiting{job="etcd", instance="applies", reason="catching-up"}', values: 1+0x20}
+      - {series: 'etcd_server_proposals_applied_total{job="etcd", instance="applies"}', values: 0+9x20}
+      - {series: 'rusd_self_join_waiting{job="etcd", instance="rejected", reason="rejected"}', values: 1+0x20}
+      - {series: 'etcd_server_proposals_applied_total{job="etcd", instance="rejected"}', values: 0+9x20}
+      - {series: 'rusd_self_join_waiting{job="etcd", instance="receives", reason="catching-up"}', values: 1+0x20}
+      - {series: 'etcd_network_snapshot_receive_inflights_total{job="etcd", instance="receives"}', values: 1+0x20}
+      - {series: 'rusd_self_join_waiting{job="etcd", instance="fails", reason="catching-up"}', values: 1+0x20}
+      - {series: 'etcd_network_snapshot_receive_inflights_total{job="etcd", instance="fails"}', values: 1+0x20}
+      - {series: 'etcd_network_snapshot_receive_failures{job="etcd", instance="fails"}', values: 0+1x20}
+    alert_rule_test:
+      - alertname: EtcdMemberCannotJoin
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: etcd, instance: stuck}
+          - exp_labels: {job: etcd, instance: rejected}
+          - exp_labels: {job: etcd, instance: fails}
