@@ -90,7 +90,9 @@ impl Invocation {
 pub fn parse(args: &[String], env: &[(String, String)], default_host: DefaultHost<'_>) -> Command {
     let rest = args.get(2..).unwrap_or_default();
     let (parsed, usage_error_code) = match args.get(1).map(String::as_str) {
-        Some("check" | "check-data") => (check::parse(rest, env).map(Command::from), UNCHECKED),
+        Some(name @ ("check" | "check-data")) => {
+            (check::parse(name, rest, env).map(Command::from), UNCHECKED)
+        }
         Some("salvage") => (salvage::parse(rest).map(Command::Salvage), salvage::FAILED),
         Some("du") => (du::parse(rest, env).map(Box::new).map(Command::Du), 1),
         Some("top") => (top::parse(rest, env).map(Box::new).map(Command::Top), 1),

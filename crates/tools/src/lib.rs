@@ -14,6 +14,7 @@ pub mod gateway;
 pub mod grpc_proxy_args;
 mod help;
 pub mod history;
+mod member_metrics;
 pub mod pflag;
 mod runtime;
 pub mod salvage;

@@ -44,6 +44,33 @@ async fn all_members_are_found_by_one_and_what_is_wrong_is_said() {
 }
 
 #[tokio::test]
+async fn check_reports_a_missing_leader_although_it_cannot_log_in() {
+    let password = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&password, "secret").unwrap();
+    // The later release returns neither its status nor the members without a login.
+    for release in ["3.5.17", "3.5.36"] {
+        let mut all = members(2, &["--bcrypt-cost=4"]);
+        all.iter_mut().for_each(|member| member.set("RUSD_ETCD_VERSION", release));
+        let mut all = start(all, "").await;
+        let endpoint = format!("127.0.0.1:{}", all[0].client_port);
+        let env = [("ETCDCTL_ENDPOINTS", endpoint.as_str())];
+        let file = password.path().to_str().unwrap();
+        rusd(["cluster", "enable-auth", "--root-password-file", file], &env).expect(0, "");
+        all[1].kill();
+        all[0].measures("etcd_server_has_leader", "0").await;
+        rusd(["check", "--user=root:secret"], &env).expect(2, "has no leader");
+    }
+}
+
+#[test]
+fn check_without_arguments_means_a_cluster() {
+    // The missing file ends the check before it connects to the default port.
+    let env = [("ETCDCTL_CACERT", "missing.crt")];
+    rusd(["check"], &env).expect(3, "verdict: unknown").expect(3, "missing.crt");
+    rusd(["check-data"], &env).expect(3, "takes either");
+}
+
+#[tokio::test]
 async fn commands_explain_a_tls_mismatch() {
     let mut secure = members(1, &["--auto-tls"]).remove(0);
     let address = format!("127.0.0.1:{}", secure.client_port);

@@ -10,7 +10,8 @@ use std::path::PathBuf;
 /// Exit code of a check that could not be done.
 pub const UNCHECKED: i32 = 3;
 
-/// Check a stopped member's data directory, a snapshot file, or a running cluster.
+/// Check a stopped member's data directory, a snapshot file, or a running cluster. Without
+/// arguments, it checks the cluster at 127.0.0.1:2379.
 #[derive(FromArgs)]
 #[argh(
     help_triggers("-h", "--help", "help"),
@@ -43,15 +44,21 @@ fn release_named(text: &str) -> Result<Release, String> {
     Release::parse(text)
 }
 
-/// Parses the arguments after `check`.
-pub(crate) fn parse(words: &[String], env: &[(String, String)]) -> Result<CheckTarget, Stop> {
+/// Parses the arguments after `command`, which is `check` or `check-data`.
+pub(crate) fn parse(
+    command: &str,
+    words: &[String],
+    env: &[(String, String)],
+) -> Result<CheckTarget, Stop> {
     let (CheckArgs { to, wal_dir, path }, connection): (_, ConnectionArgs<'_>) =
         etcdctl_flags::parse_with("check", words, env)?;
+    // A script that has lost the path for `check-data` must not get the verdict of a cluster.
+    let means_a_cluster = command == "check" || connection.names_a_cluster();
     match path {
         Some(dir) if !connection.has_endpoints_flag() => {
             Ok(CheckTarget::Files { dir, wal_dir, to })
         }
-        None if connection.names_a_cluster() && to.is_none() && wal_dir.is_none() => {
+        None if means_a_cluster && to.is_none() && wal_dir.is_none() => {
             connection.options().map(CheckTarget::Cluster)
         }
         _ => Err(Stop::Refused(

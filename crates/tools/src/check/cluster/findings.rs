@@ -1,6 +1,7 @@
 //! What follows from a survey, in words.
 
-use super::survey::{Page, Seen, Survey};
+use super::survey::{Seen, Survey};
+use crate::member_metrics::MemberMetrics;
 use rusd_base::ids::MemberId;
 use rusd_pb::etcdserverpb as rpc;
 use std::collections::BTreeMap;
@@ -44,7 +45,7 @@ pub type Finding = (Urgency, String);
 
 /// All of them, the most urgent last.
 pub fn of(survey: &Survey) -> Vec<Finding> {
-    let mut all = Vec::new();
+    let mut all = Vec::from_iter(survey.leaderless.iter().map(|url| no_leader(url)));
     for seen in &survey.members {
         all.extend(learner(seen, survey.committed));
         match &seen.status {
@@ -54,6 +55,9 @@ pub fn of(survey: &Survey) -> Vec<Finding> {
                 all.extend(measures(seen, status));
             }
             Err(_) if seen.listed.is_learner => {}
+            Err(_) if seen.page.as_ref().is_ok_and(MemberMetrics::lacks_leader) => {
+                all.push(no_leader(&name(seen)));
+            }
             Err(why) => {
                 let (name, id) = (name(seen), MemberId(seen.listed.id));
                 let next = format!("Start it, or if it is gone: etcdctl member remove {id}");
@@ -96,7 +100,7 @@ fn standing(seen: &Seen, status: &rpc::StatusResponse, committed: u64) -> Option
 /// Names the member's program. Only its metrics tell rusd from the etcd that it emulates.
 fn server(seen: &Seen, version: &str) -> String {
     match &seen.page {
-        Ok(page) if page.series.keys().any(|series| series.starts_with("rusd_")) => {
+        Ok(page) if page.is_rusd() => {
             format!("is rusd, as etcd {version}")
         }
         Ok(_) => format!("is etcd {version}"),
@@ -117,6 +121,10 @@ fn learner(seen: &Seen, committed: u64) -> Option<Finding> {
     Some((Urgency::Soon, format!("the learner {} {rest}", name(seen))))
 }
 
+fn no_leader(member: &str) -> Finding {
+    (Urgency::Now, format!("{member} has no leader. Most voters must run, and reach each other"))
+}
+
 /// What a member says is wrong.
 fn complaint(seen: &Seen, error: &str) -> Finding {
     let disarm = "then: etcdctl alarm disarm";
@@ -125,7 +133,7 @@ fn complaint(seen: &Seen, error: &str) -> Finding {
     } else if error.contains("CORRUPT") {
         format!("the alarm CORRUPT stops writes. Replace the members that are wrong, {disarm}")
     } else if error.contains("no leader") {
-        format!("{} has no leader. Most voters must run, and reach each other", name(seen))
+        return no_leader(&name(seen));
     } else {
         format!("{} says: {error}. Its log tells how that goes on", name(seen))
     };
@@ -135,7 +143,7 @@ fn complaint(seen: &Seen, error: &str) -> Finding {
 fn measures(seen: &Seen, status: &rpc::StatusResponse) -> Vec<Finding> {
     let (name, mut all) = (name(seen), Vec::new());
     let value = match &seen.page {
-        Ok(Page { series, .. }) => |which: &str| series.get(which).copied().unwrap_or(0.0),
+        Ok(MemberMetrics { series, .. }) => |which: &str| series.get(which).copied().unwrap_or(0.0),
         Err(why) => {
             return vec![(Urgency::Unknown, format!("quota, disk and clock of {name}: {why}"))];
         }
@@ -238,7 +246,7 @@ mod tests {
             listed: rpc::Member { id, name: format!("m{id}"), ..Default::default() },
             status: Ok(rpc::StatusResponse { leader: 1, db_size: 90, ..Default::default() }),
             hash: Ok(rpc::HashKvResponse::default()),
-            page: Ok(Page { clock: Some(-0.9..0.2), ..Page::default() }),
+            page: Ok(MemberMetrics { clock: Some(-0.9..0.2), ..MemberMetrics::default() }),
         };
         let expiries = [("in a".to_owned(), 30 * DAY_SECONDS)].into();
         Survey { members: (1..=3).map(member).collect(), expiries, ..Survey::default() }
@@ -277,6 +285,10 @@ mod tests {
     #[test]
     fn each_trouble_is_named_and_no_other() {
         finds("now m1 does not answer (down)", |m1, _| m1.status = Err("down".into()));
+        finds("now m1 has no leader", |m1, _| {
+            m1.status = Err("the login timed out".into());
+            measure(m1, "etcd_server_has_leader", 0.0);
+        });
         finds("now the store of m1 differs", |m1, _| m1.hash.as_mut().unwrap().hash = 1);
         finds("unknown the store of m1", |m1, _| {
             m1.hash =

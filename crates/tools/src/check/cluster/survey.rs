@@ -1,17 +1,16 @@
 //! What the members of a cluster tell: by gRPC, on their pages of metrics, and in handshakes.
 
+use crate::member_metrics::MemberMetrics;
 use futures_util::future::join_all;
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::url::Url;
 use rusd_client::{Client, ConnectOptions};
 use rusd_pb::etcdserverpb as rpc;
 use rusd_transport::tls::{Connector, TlsInfo};
-use rusd_transport::web::{Question, Web};
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 /// A member reads its whole store for a hash.
 const HASH_TIMEOUT: Duration = Duration::from_secs(120);
@@ -31,6 +30,8 @@ pub struct Survey {
     pub expiries: BTreeMap<String, i64>,
     /// Endpoints at which a member of another cluster answers.
     pub strangers: Vec<String>,
+    /// Endpoints that have no leader, if none returned the member list.
+    pub leaderless: Vec<String>,
 }
 
 /// One member.
@@ -39,15 +40,7 @@ pub struct Seen {
     pub listed: rpc::Member,
     pub status: Result<rpc::StatusResponse, String>,
     pub hash: Result<rpc::HashKvResponse, String>,
-    pub page: Result<Page, String>,
-}
-
-/// Its page of metrics.
-#[derive(Debug, Default)]
-pub struct Page {
-    pub series: BTreeMap<String, f64>,
-    /// Between how many seconds its clock is ahead of this machine's.
-    pub clock: Option<Range<f64>>,
+    pub page: Result<MemberMetrics, String>,
 }
 
 /// An endpoint that has answered.
@@ -56,6 +49,7 @@ struct Reached {
     url: String,
     header: rpc::ResponseHeader,
     committed: u64,
+    has_leader: bool,
 }
 
 struct Asker<'a> {
@@ -64,13 +58,16 @@ struct Asker<'a> {
 }
 
 /// Surveys all members, and counts them in `progress` as (done, total). Fails if no endpoint
-/// returns the member list.
+/// returns the member list or reports that it has no leader.
 pub async fn take(access: &ConnectOptions, progress: &Cell<(u64, u64)>) -> Result<Survey, String> {
     let tls = access.tls();
     tls.client_config(&[]).map_err(|error| error.to_string())?;
     let asker = Asker { access, tls };
     let given = join_all(access.endpoints.iter().map(|endpoint| asker.reach(endpoint))).await;
-    let list = member_list(&given).await?;
+    let list = match member_list(access, &given).await {
+        Ok(list) => list,
+        Err(error) => return leaderless_survey(access).await.ok_or(error),
+    };
     let cluster_id = list.header.unwrap_or_default().cluster_id;
     let (ours, strangers): (Vec<_>, Vec<_>) =
         given.into_iter().flatten().partition(|one| one.header.cluster_id == cluster_id);
@@ -102,11 +99,28 @@ pub async fn take(access: &ConnectOptions, progress: &Cell<(u64, u64)>) -> Resul
     Ok(survey)
 }
 
-async fn member_list(given: &[Result<Reached, String>]) -> Result<rpc::MemberListResponse, String> {
+/// Finds the endpoints without a leader by their metrics. Since etcd 3.5.28 even the status needs a
+/// login, which needs a leader.
+async fn leaderless_survey(access: &ConnectOptions) -> Option<Survey> {
+    let probe = async |endpoint: &String| {
+        let client = Client::connect(access, std::slice::from_ref(endpoint)).ok()?;
+        let url = client.members().urls().concat();
+        let metrics = MemberMetrics::at(access, &url).await.ok()?;
+        metrics.lacks_leader().then_some(url)
+    };
+    let urls = join_all(access.endpoints.iter().map(&probe)).await;
+    let leaderless = Vec::from_iter(urls.into_iter().flatten());
+    (!leaderless.is_empty()).then(|| Survey { leaderless, ..Survey::default() })
+}
+
+async fn member_list(
+    access: &ConnectOptions,
+    given: &[Result<Reached, String>],
+) -> Result<rpc::MemberListResponse, String> {
     let mut refusals = Vec::new();
     for one in given {
         match one {
-            Ok(one) => match one.client.member_list().await {
+            Ok(one) => match one.member_list(access).await {
                 Ok(list) => return Ok(list),
                 Err(error) => refusals.push(format!("{}: {error}", one.url)),
             },
@@ -114,6 +128,19 @@ async fn member_list(given: &[Result<Reached, String>]) -> Result<rpc::MemberLis
         }
     }
     Err(refusals.join("; "))
+}
+
+impl Reached {
+    /// Logs in only if there is a leader, without which a login times out.
+    async fn member_list(
+        &self,
+        access: &ConnectOptions,
+    ) -> Result<rpc::MemberListResponse, String> {
+        if self.has_leader {
+            return self.client.member_list().await;
+        }
+        Client::new(self.client.members().clone(), access.command_timeout).member_list().await
+    }
 }
 
 impl Asker<'_> {
@@ -132,6 +159,7 @@ impl Asker<'_> {
             url,
             header: status.header.unwrap_or_default(),
             committed: status.raft_index,
+            has_leader: status.leader != 0,
         })
     }
 
@@ -162,43 +190,14 @@ impl Asker<'_> {
                 status: client.status().await,
                 hash: client.hash_kv(revision, HASH_TIMEOUT).await,
                 // Behind the hash, which has met any damage that there is.
-                page: self.page(&url).await.map_err(|error| format!("{url}/metrics: {error}")),
+                page: MemberMetrics::at(self.access, &url).await,
             },
             Err(why) => {
-                Seen { listed, status: Err(why.clone()), hash: Err(why.clone()), page: Err(why) }
+                // It may run, and only lack the leader for a login.
+                let page = MemberMetrics::of(self.access, &listed).await;
+                Seen { listed, status: Err(why.clone()), hash: Err(why), page }
             }
         }
-    }
-
-    async fn page(&self, url: &str) -> Result<Page, Box<dyn std::error::Error>> {
-        let uri = format!("{url}/metrics").parse()?;
-        let question = Question {
-            method: ::http::Method::GET,
-            uri,
-            form: String::new(),
-            wait: self.access.command_timeout,
-        };
-        let asked = SystemClock.unix().as_secs_f64();
-        let answer = Web::trusting(self.tls.clone(), "")?.ask(&question).await?;
-        let answered = SystemClock.unix().as_secs_f64();
-        if !answer.status.is_success() {
-            return Err(answer.status.to_string().into());
-        }
-        let date = answer
-            .headers
-            .get("date")
-            .and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
-        let date = date.and_then(|date| Some(date.duration_since(UNIX_EPOCH).ok()?.as_secs_f64()));
-        let text = String::from_utf8_lossy(&answer.body);
-        let series = text.lines().filter_map(|line| {
-            let (name, value) = line.rsplit_once(' ')?;
-            Some((name.to_owned(), value.parse().ok()?))
-        });
-        // The date has whole seconds.
-        Ok(Page {
-            series: series.collect(),
-            clock: date.map(|date| date - answered..date + 1.0 - asked),
-        })
     }
 
     /// A rusd tells of all its files. Of others the certificates are seen that their ports show.
