@@ -75,6 +75,28 @@ async fn audit_finds_deletions_by_range_and_by_lease_on_any_member() {
     audit(dir.path(), "--result denied").expect(0, "No line matches. Searched 2 files");
 }
 
+#[tokio::test]
+async fn audit_marks_a_transaction_whose_comparison_failed() {
+    let (log, mut all) = (tempfile::tempdir().unwrap(), members(1, &[]));
+    all[0].more("--audit-log", log.path().join("audit.log").to_str().unwrap());
+    let all = start(all, "").await;
+    let put = rpc::PutRequest { key: "k".into(), ..Default::default() };
+    let is_absent = rpc::Compare {
+        key: "k".into(),
+        target_union: Some(rpc::compare::TargetUnion::Version(0)),
+        ..Default::default()
+    };
+    let success = vec![rpc::RequestOp { request: Some(rpc::request_op::Request::RequestPut(put)) }];
+    let create = rpc::TxnRequest { compare: vec![is_absent], success, failure: Vec::new() };
+    for succeeds in [true, false] {
+        assert_eq!(all[0].kv().txn(create.clone()).await.unwrap().get_ref().succeeded, succeeds);
+    }
+    all[0].until("logged", async || column(log.path(), "--result ok", "method") == "Txn Txn").await;
+    let text = audit(log.path(), "").text;
+    assert_eq!([" ok ", " compare-failed "].map(|it| text.matches(it).count()), [1, 1], "{text}");
+    assert_eq!(column(log.path(), "--result compare-failed", "method"), "Txn");
+}
+
 #[test]
 fn audit_merges_rotated_files_and_reports_gaps() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,6 +1,7 @@
 //! The options of `rusd audit`.
 
 use super::filter::{AuditFilter, KeyInterval};
+use super::record::COMPARE_FAILED;
 use crate::display::unescape;
 use crate::etcdctl_flags::spell_out;
 use crate::history::point_flags::PointFlags;
@@ -22,13 +23,13 @@ const FLAGS: &[Opt] = &[
     Opt("deletions", Kind::Bool, "false", "only calls that deleted keys, or may have"),
     Opt("key", Kind::Text, "", "only calls on this key, also by a range or a lease; repeatable"),
     Opt("prefix", Kind::Text, "", "the same for all keys with this prefix; repeatable"),
-    Opt("result", Kind::Text, "", "only this result: ok, denied, failed or unknown; repeatable"),
+    Opt("result", Kind::Text, "", "only ok, compare-failed, denied, failed or unknown; repeatable"),
     Opt("since", Kind::Text, "", "a time such as 1h, '03:12 UTC' or '2026-12-20 03:12:05'"),
     Opt("until", Kind::Text, "", "a time such as '10m ago'"),
     Opt("user", Kind::Text, "", "only this user or certificate name; repeatable"),
     Opt("write-out", Kind::Text, "simple", "simple, or json for one object per line; -w for short"),
 ];
-const RESULTS: [&str; 4] = ["ok", "denied", "failed", "unknown"];
+const RESULTS: [&str; 5] = ["ok", "denied", "failed", "unknown", COMPARE_FAILED];
 
 /// The files that `rusd audit` reads, and what it prints of them.
 #[derive(Debug)]

@@ -73,8 +73,10 @@ impl AuditFilter {
                 || record.method == "Authenticate"
                     && record.target.strip_prefix("user ") == Some(name)
         };
+        // A failure branch can write, so a search for `ok` must still find it.
+        let is_result = |result: &String| *result == record.result || result == record.outcome();
         let passes = (self.users.is_empty() || self.users.iter().any(is_caller))
-            && (self.results.is_empty() || self.results.contains(&record.result))
+            && (self.results.is_empty() || self.results.iter().any(is_result))
             && (!self.only_deletions || record.deleted > 0 || record.result == "unknown");
         if !passes {
             return None;

@@ -6,6 +6,9 @@ use serde::Deserialize;
 /// escaped.
 const LINE_START: &str = "{\"time\":\"";
 
+/// The outcome of a transaction that took its failure branch. Its line has the result `ok`.
+pub const COMPARE_FAILED: &str = "compare-failed";
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct AuditRecord {
@@ -18,6 +21,7 @@ pub struct AuditRecord {
     pub result: String,
     pub error: String,
     pub revision: i64,
+    succeeded: Option<bool>,
     pub lease: String,
     pub deleted: u64,
     pub keys: Vec<KeyOperation>,
@@ -51,6 +55,14 @@ impl AuditRecord {
     pub fn parse(json: &str) -> Option<AuditRecord> {
         let record: AuditRecord = serde_json::from_str(json).ok()?;
         (json.ends_with('}') && (!record.result.is_empty() || record.dropped > 0)).then_some(record)
+    }
+
+    /// The result, or [`COMPARE_FAILED`].
+    pub fn outcome(&self) -> &str {
+        match (self.result.as_str(), self.succeeded) {
+            ("ok", Some(false)) => COMPARE_FAILED,
+            (result, _) => result,
+        }
     }
 
     pub fn ends_a_lease(&self) -> bool {

@@ -62,7 +62,7 @@ fn row(
         if record.revision == 0 { String::new() } else { record.revision.to_string() },
         client_name(&record.user, &record.common_name, &record.address),
         printable(record.method.as_bytes()),
-        printable(record.result.as_bytes()),
+        printable(record.outcome().as_bytes()),
         details,
     ];
     cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell })
