@@ -21,6 +21,7 @@ mod damage;
 mod discovery;
 mod dns;
 mod downgrade;
+mod du_command;
 mod durable;
 mod ending;
 mod files;

@@ -41,7 +41,15 @@ fn push_tree(out: &mut String, node: &PrefixNode<'_>, level: usize) {
     let name = if node.prefix.is_empty() { "(all)".to_owned() } else { printable(node.prefix) };
     push_row(out, &node.usage, level, &name);
     let (shown, rest) = node.children.split_at(node.children.len().min(TEXT_CHILDREN_MAX));
-    shown.iter().for_each(|child| push_tree(out, child, level + 1));
+    let own = node.own_usage;
+    let (larger, smaller) =
+        shown.split_at(shown.partition_point(|it| it.usage.bytes() >= own.bytes()));
+    larger.iter().for_each(|child| push_tree(out, child, level + 1));
+    // Without children, this row would repeat that of the prefix.
+    if own.bytes() > 0 && !shown.is_empty() {
+        push_row(out, &own, level + 1, "(other keys)");
+    }
+    smaller.iter().for_each(|child| push_tree(out, child, level + 1));
     if !rest.is_empty() {
         let mut usage = KeyUsage::default();
         rest.iter().for_each(|child| usage += child.usage);

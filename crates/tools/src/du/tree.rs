@@ -11,6 +11,8 @@ pub struct PrefixNode<'a> {
     pub prefix: &'a [u8],
     pub keys: Keys<'a>,
     pub usage: KeyUsage,
+    /// The part of `usage` that is in no child.
+    pub own_usage: KeyUsage,
     /// The longer prefixes, largest first. Keys without a further slash are in none of them.
     pub children: Vec<PrefixNode<'a>>,
 }
@@ -18,12 +20,13 @@ pub struct PrefixNode<'a> {
 impl<'a> PrefixNode<'a> {
     /// Builds `depth` levels below `prefix`, from keys that are sorted and all begin with it.
     pub fn build(prefix: &'a [u8], keys: Keys<'a>, depth: usize) -> PrefixNode<'a> {
-        let mut node =
-            PrefixNode { prefix, keys, usage: KeyUsage::default(), children: Vec::new() };
+        let usage = KeyUsage::default();
+        let mut node = PrefixNode { prefix, keys, usage, own_usage: usage, children: Vec::new() };
         let mut rest = keys;
         while let Some((key, usage)) = rest.first() {
             let Some(longer) = node.child_prefix(key).filter(|_| depth > 0) else {
                 node.usage += *usage;
+                node.own_usage += *usage;
                 rest = &rest[1..];
                 continue;
             };
