@@ -6,6 +6,7 @@
 
 mod args;
 mod enable_auth;
+mod etcd_release;
 mod members;
 mod ready;
 mod shrink;
@@ -38,8 +39,16 @@ async fn try_run(options: &ClusterOptions) -> Result<(), String> {
     let ClusterOptions { connection, timeout, action } = options;
     connection.tls().client_config(&[]).map_err(|error| error.to_string())?;
     match action {
-        ClusterAction::Ready { names } => {
-            repeat(*timeout, async || ready::step(connection, names.as_deref()).await).await
+        ClusterAction::Ready { names, release } => {
+            let names = names.as_deref();
+            let step = async || match (ready::step(connection, names).await?, release) {
+                (StepOutcome::Done(healthy), Some(release)) => {
+                    let problem = etcd_release::mismatch(connection, names, release).await?;
+                    Ok(problem.map_or(StepOutcome::Done(healthy), StepOutcome::Failure))
+                }
+                (outcome, _) => Ok(outcome),
+            };
+            repeat(*timeout, step).await
         }
         ClusterAction::Shrink { keep } => {
             repeat(*timeout, async || shrink::step(connection, keep).await).await

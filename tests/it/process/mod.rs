@@ -12,6 +12,7 @@ mod check_data;
 mod check_snapshot;
 mod checkpoint;
 mod cluster_command;
+mod cluster_release;
 mod command;
 mod compaction;
 mod copies;

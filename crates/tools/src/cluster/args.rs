@@ -1,5 +1,6 @@
 //! The options of `rusd cluster`.
 
+use super::etcd_release::AllowedRelease;
 use crate::etcdctl_flags;
 use crate::pflag::Stop;
 use argh::FromArgs;
@@ -34,6 +35,10 @@ struct ReadyArgs {
     /// in the cluster are ignored
     #[argh(option, from_str_fn(names))]
     members: Option<MemberNames>,
+    /// fail if one of them is etcd, not rusd, and runs another release than this, such as 3.5.21.
+    /// With "none", all must be rusd
+    #[argh(option)]
+    etcd_release: Option<AllowedRelease>,
     /// time after which it fails (default 2m)
     #[argh(option, from_str_fn(timeout), default = "TIMEOUT_DEFAULT")]
     timeout: Duration,
@@ -76,7 +81,7 @@ pub struct ClusterOptions {
 
 #[derive(Debug)]
 pub(super) enum ClusterAction {
-    Ready { names: Option<MemberNames> },
+    Ready { names: Option<MemberNames>, release: Option<AllowedRelease> },
     Shrink { keep: MemberNames },
     EnableAuth { password_file: PathBuf },
 }
@@ -85,7 +90,9 @@ pub(super) enum ClusterAction {
 pub(crate) fn parse(words: &[String], env: &[(String, String)]) -> Result<ClusterOptions, Stop> {
     let (ClusterArgs { action }, connection) = etcdctl_flags::parse_with("cluster", words, env)?;
     let (timeout, action) = match action {
-        ActionArgs::Ready(args) => (args.timeout, ClusterAction::Ready { names: args.members }),
+        ActionArgs::Ready(args) => {
+            (args.timeout, ClusterAction::Ready { names: args.members, release: args.etcd_release })
+        }
         ActionArgs::Shrink(args) => (args.timeout, ClusterAction::Shrink { keep: args.keep }),
         ActionArgs::EnableAuth(args) => {
             (args.timeout, ClusterAction::EnableAuth { password_file: args.root_password_file })
