@@ -1,5 +1,6 @@
 """Lints and renders the packed Helm chart. `make chart` runs this; `make kubelet` runs the chart on a node."""
 
+import base64
 import json
 import subprocess
 from pathlib import Path
@@ -17,6 +18,10 @@ EVERYTHING = f"{CERT_MANAGER},{MONITORING},{SNAPSHOT},history.enabled=true"
 # Generating an RSA key takes seconds.
 OWN_KEY = "auth.token.privateKey.existingSecret=key"
 MEMBERS = "StatefulSet/store-etcd"
+# A parent's definition wins. This one stands in for the lookup, which `helm template` does not have.
+LOOKUP = """{{ define "rusd.live" -}}
+{{ get (first .).Values.global.live (rest . | join "/") | default dict | toJson }}
+{{- end }}"""
 
 
 class HelmError(Exception):
@@ -45,6 +50,45 @@ def packed(tmp_path_factory):
 @pytest.fixture
 def render(packed):
     return lambda *settings, release="store": template(release, packed, *(f"--set={s}" for s in (OWN_KEY, *settings)))
+
+
+@pytest.fixture
+def render_file(packed, tmp_path):
+    """Renders with a file of values, in which numbers are floats."""
+
+    def render(values):
+        (tmp_path / "given.yaml").write_text(json.dumps(values))
+        return template("store", packed, f"--values={tmp_path}/given.yaml", f"--set={OWN_KEY}")
+
+    return render
+
+
+def write_chart(path, files, **fields):
+    description = {"apiVersion": "v2", "name": path.name, "version": "1.0.0", **fields}
+    for name, text in {"Chart.yaml": json.dumps(description), **files}.items():
+        (path / name).parent.mkdir(parents=True, exist_ok=True)
+        (path / name).write_text(text)
+
+
+@pytest.fixture
+def parent(packed, tmp_path):
+    path = tmp_path / "parent"
+    dependency = {"name": "rusd", "alias": "etcd", "version": build.own_version(), "condition": "etcd.enabled"}
+    write_chart(path, {"templates/_lookup.tpl": LOOKUP}, dependencies=[dependency])
+    (path / "charts").mkdir()
+    (path / "charts/rusd.tgz").write_bytes(packed.read_bytes())
+    return path
+
+
+@pytest.fixture
+def upgrade(parent):
+    """Renders an upgrade of a parent chart, while the objects in `live` exist."""
+
+    def render(live, *settings, **values):
+        (parent / "values.yaml").write_text(json.dumps({"global": {"live": live}, "etcd": values}))
+        return template("store", parent, "--is-upgrade", *(f"--set=etcd.{s}" for s in (OWN_KEY, *settings)))
+
+    return render
 
 
 def pod(item):
@@ -193,14 +237,9 @@ def test_names_are_bitnamis(render, release, setting, name):
     )
 
 
-def test_parent_chart_keeps_its_values(packed, tmp_path):
-    dependency = {"name": "rusd", "alias": "etcd", "version": build.own_version(), "condition": "etcd.enabled"}
-    parent = {"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": [dependency]}
-    (tmp_path / "Chart.yaml").write_text(json.dumps(parent))
-    (tmp_path / "values.yaml").write_text(Path(__file__).with_name("parent-values.yaml").read_text())
-    (tmp_path / "charts").mkdir()
-    (tmp_path / "charts/rusd.tgz").write_bytes(packed.read_bytes())
-    objects = template("store", tmp_path)
+def test_parent_chart_keeps_its_values(parent):
+    (parent / "templates/_lookup.tpl").unlink()
+    objects = template("store", parent, "--values", Path(__file__).with_name("parent-values.yaml"))
     members = objects[MEMBERS]
     assert flags(members)["auto-compaction-retention"] == "1000000"
     assert not credentials(members)
@@ -251,3 +290,47 @@ def test_parent_chart_keeps_its_values(packed, tmp_path):
 def test_unsupported_value_is_an_error(render, setting, message):
     with pytest.raises(HelmError, match=message):
         render(setting)
+
+
+def test_null_sections_get_their_defaults(render_file):
+    defaults = yaml.safe_load((chart.SOURCE / "values.yaml").read_text())
+    sections = {name for name, value in defaults.items() if isinstance(value, dict)} - {"auth", "updateStrategy"}
+    auth = {"rbac": {"rootPassword": "a"}}
+    nulls = dict.fromkeys(sections) | {"auth": auth | {"client": None}, "clusterDomain": None}
+    assert render_file(nulls) == render_file({"auth": auth})
+
+
+@pytest.mark.parametrize("settings", [["image=null"], ["image.repository=null", "image.tag=null"]])
+def test_null_takes_back_a_parents_image(upgrade, settings):
+    members = upgrade({}, *settings, image={"repository": "example/etcd", "tag": "latest"})[MEMBERS]
+    assert containers(members)[0]["image"] == f"rusd:{build.own_version()}"
+
+
+def test_null_removes_what_is_optional(render):
+    objects = render("pdb.create=null,podSecurityContext.fsGroup=null,preUpgradeJob.resources.limits=null")
+    assert "PodDisruptionBudget/store-etcd" not in objects
+    assert "fsGroup" not in pod(objects[MEMBERS])["securityContext"]
+    assert "limits" not in containers(objects["Job/store-etcd-check"])[0]["resources"]
+
+
+@pytest.mark.parametrize("number", [246813, 1234567890])
+def test_numbers_are_read_as_text(render_file, number):
+    values = {"auth": {"rbac": {"rootPassword": number}}, "image": {"tag": number}, "initialClusterToken": number}
+    objects = render_file(values | {"etcdVersion": 3.6})
+    assert base64.b64decode(objects["Secret/store-etcd"]["data"]["etcd-root-password"]).decode() == str(number)
+    assert containers(objects[MEMBERS])[0]["image"] == f"rusd:{number}"
+    assert flags(objects[MEMBERS]).items() >= {"initial-cluster-token": str(number), "etcd-version": "3.6"}.items()
+
+
+def test_quoted_numbers_are_read_as_numbers(render_file):
+    objects = render_file({"replicaCount": "5", "service": {"ports": {"client": "12379"}}})
+    assert objects[MEMBERS]["spec"]["replicas"] == 5
+    assert objects["Service/store-etcd"]["spec"]["ports"][0]["port"] == 12379
+
+
+def test_numeric_password_is_never_changed(upgrade):
+    data = {"etcd-root-password": base64.b64encode(b"1.2345678e+07").decode()}
+    objects = upgrade({"Secret/store-etcd": {"data": data}}, auth={"rbac": {"rootPassword": 12345678}})
+    assert objects["Secret/store-etcd"]["data"] == data
+    with pytest.raises(HelmError, match="in quotes"):
+        upgrade({}, auth={"rbac": {"rootPassword": 12345678901234567}})

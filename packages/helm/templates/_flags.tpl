@@ -21,7 +21,7 @@ initial-cluster: {{ $member }}={{ include "rusd.memberUrl" (list . "peer" $membe
 {{ include "rusd.securityFlags" . }}
 {{- range $value := list "etcdVersion" "logLevel" "initialClusterToken" "autoCompactionMode" "autoCompactionRetention" }}
 {{- with get $.Values $value }}
-{{ kebabcase $value }}: {{ kindIs "string" . | ternary . (int64 .) | quote }}
+{{ kebabcase $value }}: {{ include "rusd.text" . | quote }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -33,7 +33,7 @@ automountServiceAccountToken: {{ $own.automountServiceAccountToken | default fal
 {{- $root := first . }}
 {{- with $root.Values.image }}
 {{- $name := list ($root.Values.global.imageRegistry | default .registry) .repository | compact | join "/" -}}
-image: "{{ $name }}{{ if .digest }}@{{ .digest }}{{ else }}:{{ .tag | default $root.Chart.AppVersion }}{{ end }}"
+image: "{{ $name }}{{ if .digest }}@{{ .digest }}{{ else }}:{{ include "rusd.text" .tag | default $root.Chart.AppVersion }}{{ end }}"
 imagePullPolicy: {{ .pullPolicy }}
 {{- end }}
 command: [rusd]

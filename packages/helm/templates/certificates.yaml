@@ -1,3 +1,4 @@
+{{- include "rusd.restoreDefaults" . -}}
 {{- $name := include "rusd.fullname" . }}
 {{- $service := print $name "." (include "rusd.namespace" .) }}
 {{- $headless := include "rusd.headlessHost" . }}

@@ -1,4 +1,5 @@
 {{- /* Compares the values with what is running, and rejects changes that would break it. Renders nothing. */}}
+{{- include "rusd.restoreDefaults" . -}}
 {{- $name := include "rusd.fullname" . }}
 {{- $set := include "rusd.live" (list . "StatefulSet" $name) | fromJson }}
 {{- /* A StatefulSet may have been deleted without its pods. */}}
@@ -15,7 +16,7 @@
   {{- end }}
   {{- /* Even patch releases apply some transactions differently, and the stores of a mixed cluster could diverge. */}}
   {{- $running := regexFind `:v?3\.[5-9]\.\d+` .image | trimAll ":v" }}
-  {{- if and $running (not (has "rusd" (.command | default list))) (ne $running $.Values.etcdVersion) }}
+  {{- if and $running (not (has "rusd" (.command | default list))) (ne $running (toString $.Values.etcdVersion)) }}
     {{- fail (printf "the release runs etcd %s: take it over with etcdVersion=%s" $running $running) }}
   {{- end }}
 {{- end }}

@@ -1,4 +1,5 @@
 {{- /* Rejects values that cannot be honoured, where the schema could not say why. Renders nothing. */}}
+{{- include "rusd.restoreDefaults" . -}}
 
 {{- range $path, $advice := .Files.Get "files/unsupported.yaml" | fromYaml }}
   {{- $value := $.Values }}

@@ -1,3 +1,4 @@
+{{- include "rusd.restoreDefaults" . -}}
 {{- if .Values.pdb.create -}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,3 +1,4 @@
+{{- include "rusd.restoreDefaults" . -}}
 {{- range .Values.extraDeploy }}
 ---
 {{ include "rusd.expand" (list $ .) }}

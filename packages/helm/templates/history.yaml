@@ -1,3 +1,4 @@
+{{- include "rusd.restoreDefaults" . -}}
 {{- $history := .Values.history }}
 {{- if $history.enabled }}
 {{- $selector := include "rusd.selector" (list . "history") -}}

@@ -1,3 +1,4 @@
+{{- include "rusd.restoreDefaults" . -}}
 {{- if not .Values.recovery.survivor }}
 {{- $members := include "rusd.members" . }}
 {{- $shrink := list "shrink" "--keep" $members }}

@@ -1,3 +1,4 @@
+{{- include "rusd.restoreDefaults" . -}}
 {{- $job := print (include "rusd.namespace" .) "/" (include "rusd.fullname" .) }}
 {{- with and .Values.metrics.enabled .Values.metrics.podMonitor.enabled .Values.metrics.podMonitor }}
 ---

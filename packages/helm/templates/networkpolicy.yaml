@@ -1,3 +1,4 @@
+{{- include "rusd.restoreDefaults" . -}}
 {{- $policy := .Values.networkPolicy }}
 {{- $ports := .Values.containerPorts }}
 {{- $members := printf "{matchLabels: %s}" (include "rusd.selector" (list . "etcd")) }}

@@ -1,4 +1,5 @@
 {{- /* It exists only while the StatefulSet has no replicas, and no client or peer can reach it. */}}
+{{- include "rusd.restoreDefaults" . -}}
 {{- with .Values.recovery.survivor -}}
 apiVersion: v1
 kind: Pod

@@ -1,8 +1,15 @@
+{{- include "rusd.restoreDefaults" . -}}
 {{- $password := include "rusd.password" . | fromJson }}
 {{- if $password.managed }}
 {{- $stored := include "rusd.live" (list . "Secret" $password.secret) | fromJson | dig "data" $password.key "" }}
-{{- $given := .Values.auth.rbac.rootPassword | default "" | b64enc }}
-{{- if and $stored $given (ne $stored $given) }}
+{{- $value := .Values.auth.rbac.rootPassword }}
+{{- $given := include "rusd.text" $value | b64enc }}
+{{- $exactDigitsMax := 15 }}
+{{- if and (not $stored) (kindIs "float64" $value) (gt (b64dec $given | len) $exactDigitsMax) }}
+{{- fail "auth.rbac.rootPassword is a number that may have been rounded: put it in quotes" }}
+{{- end }}
+{{- /* Bitnami's chart may have stored a long number with an exponent. */}}
+{{- if and $stored $given (ne $stored $given) (ne $stored (toString $value | b64enc)) }}
 {{- fail (printf "auth.rbac.rootPassword differs from the Secret %s. To change it, first run `etcdctl user passwd root` and edit that Secret" $password.secret) }}
 {{- end }}
 ---

@@ -1,4 +1,5 @@
 {{- /* Only a member that starts empty needs these. Outside the pod template, changing them restarts nobody. */}}
+{{- include "rusd.restoreDefaults" . -}}
 {{- $seeds := list }}
 {{- range include "rusd.members" . | splitList "," }}
 {{- $seeds = append $seeds (print . "=" (include "rusd.memberUrl" (list $ "peer" .))) }}

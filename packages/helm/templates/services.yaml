@@ -1,3 +1,4 @@
+{{- include "rusd.restoreDefaults" . -}}
 {{- $service := .Values.service -}}
 apiVersion: v1
 kind: Service

@@ -1,3 +1,4 @@
+{{- include "rusd.restoreDefaults" . -}}
 {{- $selector := include "rusd.selector" (list . "etcd") -}}
 apiVersion: apps/v1
 kind: StatefulSet
