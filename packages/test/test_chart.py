@@ -334,3 +334,17 @@ def test_numeric_password_is_never_changed(upgrade):
     assert objects["Secret/store-etcd"]["data"] == data
     with pytest.raises(HelmError, match="in quotes"):
         upgrade({}, auth={"rbac": {"rootPassword": 12345678901234567}})
+
+
+@pytest.mark.parametrize(
+    ("service", "ports"),
+    [
+        ({"port": 2379}, [2379]),
+        ({"ports": {"client": 12379}}, [12379]),
+        ({"port": 2379, "ports": {"client": 12379}}, [12379, 2379]),
+        ({"port": 12379}, [12379, 2379]),
+        ({"port": 12379, "extraPorts": [{"name": "own", "port": 2379}]}, [12379, 2379]),
+    ],
+)
+def test_service_has_every_port_that_clients_may_use(render_file, service, ports):
+    assert [port["port"] for port in render_file({"service": service})["Service/store-etcd"]["spec"]["ports"]] == ports

@@ -24,6 +24,11 @@ spec:
 {{- if eq $service.type "LoadBalancer" }}
 {{- $fields = merge $fields (pick $service "loadBalancerClass" "loadBalancerIP" "loadBalancerSourceRanges") }}
 {{- end }}
+{{- /* Bitnami's chart serves ports.client, while parent charts connect to port. If they differ, both may have clients. */}}
+{{- $ports := list (int $service.ports.client) (int $service.port) | compact | uniq }}
+{{- if eq (first $ports) 2379 }}{{ $ports = reverse $ports }}{{ end }}
+{{- $aliases := rest $ports }}
+{{- range include "rusd.expand" (list . $service.extraPorts) | fromYamlArray }}{{ $aliases = without $aliases (int .port) }}{{ end }}
 ---
 apiVersion: v1
 kind: Service
@@ -33,11 +38,14 @@ spec:
   selector: {{ include "rusd.selector" (list . "etcd") }}
   ports:
     - name: {{ $service.clientPortNameOverride | default "client" }}
-      port: {{ $service.port | default $service.ports.client }}
+      port: {{ first $ports }}
       targetPort: client
       {{- with and (ne $service.type "ClusterIP") ($service.nodePorts.client | default $service.nodePorts.clientPort) }}
       nodePort: {{ . }}
       {{- end }}
+    {{- range $aliases }}
+    - {name: client-alias, port: {{ . }}, targetPort: client}
+    {{- end }}
     {{- if .Values.metrics.useSeparateEndpoint }}
     - name: {{ $service.metricsPortNameOverride | default "metrics" }}
       port: {{ $service.ports.metrics | default .Values.containerPorts.metrics }}
