@@ -348,3 +348,62 @@ def test_numeric_password_is_never_changed(upgrade):
 )
 def test_service_has_every_port_that_clients_may_use(render_file, service, ports):
     assert [port["port"] for port in render_file({"service": service})["Service/store-etcd"]["spec"]["ports"]] == ports
+
+
+def jobs_at(event, objects):
+    jobs = [item["metadata"] for item in objects.values() if item["kind"] == "Job"]
+    return [job["name"].rpartition("-")[2] for job in jobs if event in job["annotations"]["helm.sh/hook"]]
+
+
+def as_etcd(members, image):
+    containers(members)[0].update(image=image, command=["etcd"])
+    return members
+
+
+def test_upgrade_without_members_waits_for_none(render, upgrade):
+    added = upgrade({})
+    assert jobs_at("upgrade", added) == []
+    assert jobs_at("rollback", added) == ["check", "finish"]
+    members = added[MEMBERS]
+    for objects in (render(), upgrade({MEMBERS: members}), upgrade({"Pod/store-etcd-1": members["spec"]["template"]})):
+        assert jobs_at("upgrade", objects) == ["check", "finish"]
+
+
+def test_broken_install_is_repaired_once_its_stateful_set_is_deleted(render, upgrade):
+    live = render("image.tag=wrong")
+    del live[MEMBERS]
+    claims = {f"PersistentVolumeClaim/data-store-etcd-{ordinal}": {"spec": {}} for ordinal in range(3)}
+    repaired = upgrade(live | claims)
+    assert jobs_at("upgrade", repaired) == ["finish"]
+    assert repaired["ConfigMap/store-etcd-seeds"]["data"]["SELF_JOIN"] == "create"
+    with pytest.raises(HelmError, match="keep replicaCount"):
+        upgrade(live | claims, replicaCount=1)
+    assert upgrade(live, replicaCount=1)[MEMBERS]["spec"]["replicas"] == 1
+
+
+@pytest.mark.parametrize(
+    ("image", "version", "message"),
+    [
+        ("etcd:latest", "", "names no exact release"),
+        (f"etcd@sha256:{'3' * 64}", "", "names no exact release"),
+        ("etcd:3.6", "3.6", "names no exact release"),
+        ("etcd:3.6-debian-12", "3.5.21", "names no exact release"),
+        ("etcd:v3.5.2", "3.5.21", "etcdVersion=3.5.2"),
+        ("etcd:3.4.30", "3.5.0", "cannot emulate"),
+    ],
+)
+def test_takeover_needs_the_exact_release(render, upgrade, image, version, message):
+    with pytest.raises(HelmError, match=message):
+        upgrade({MEMBERS: as_etcd(render()[MEMBERS], image)}, etcdVersion=version)
+
+
+def test_job_checks_the_release_while_a_member_may_be_etcd(render, upgrade):
+    def release(objects):
+        arguments = containers(objects["Job/store-etcd-check"])[0]["args"]
+        return dict(zip(arguments[::2], arguments[1::2])).get("--etcd-release")
+
+    rusd, etcd = render()[MEMBERS], as_etcd(render()[MEMBERS], "etcd:latest")
+    assert release(upgrade({MEMBERS: etcd}, etcdVersion="3.6.4")) == "3.6.4"
+    assert release(upgrade({MEMBERS: rusd, "Pod/store-etcd-0": etcd["spec"]["template"]})) == "none"
+    assert release(render()) == "none"
+    assert release(upgrade({MEMBERS: rusd})) is None

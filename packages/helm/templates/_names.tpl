@@ -78,9 +78,3 @@ http{{ if (get $values.auth $side).secureTransport }}s{{ end }}://{{ last . }}:{
 {{- if $index }},{{ end }}{{ include "rusd.memberUrl" (list $ "client" $pod) }}
 {{- end }}
 {{- end }}
-
-{{/* (list $ KIND NAME): the object in the cluster, as JSON. It is always empty under `helm template`. */}}
-{{- define "rusd.live" -}}
-{{- $kind := index . 1 -}}
-{{ lookup (eq $kind "StatefulSet" | ternary "apps/v1" "v1") $kind (include "rusd.namespace" (first .)) (last .) | toJson }}
-{{- end }}

@@ -2,8 +2,7 @@
 {{- include "rusd.restoreDefaults" . -}}
 {{- $name := include "rusd.fullname" . }}
 {{- $set := include "rusd.live" (list . "StatefulSet" $name) | fromJson }}
-{{- /* A StatefulSet may have been deleted without its pods. */}}
-{{- $pod := dig "spec" "template" (include "rusd.live" (list . "Pod" (print $name "-0")) | fromJson) $set }}
+{{- $pod := include "rusd.livePods" . | fromJsonArray | first | default dict }}
 
 {{- range dig "spec" "containers" list $pod }}
 {{- if eq .name "etcd" }}
@@ -15,9 +14,17 @@
     {{- fail "the running members leave the cluster when they stop. First upgrade with Bitnami's chart and removeMemberOnContainerTermination=false" }}
   {{- end }}
   {{- /* Even patch releases apply some transactions differently, and the stores of a mixed cluster could diverge. */}}
-  {{- $running := regexFind `:v?3\.[5-9]\.\d+` .image | trimAll ":v" }}
-  {{- if and $running (not (has "rusd" (.command | default list))) (ne $running (toString $.Values.etcdVersion)) }}
-    {{- fail (printf "the release runs etcd %s: take it over with etcdVersion=%s" $running $running) }}
+  {{- if not (include "rusd.runsRusd" $pod) }}
+    {{- $tagged := regexFind `:v?3\.\d+(\.\d+)?` .image | trimAll ":v" }}
+    {{- $wanted := toString $.Values.etcdVersion }}
+    {{- $exact := `^3\.\d+\.\d+$` }}
+    {{- if regexMatch `^3\.[0-4]\b` $tagged }}
+      {{- fail (printf "the release runs etcd %s, which rusd cannot emulate. First upgrade it to etcd 3.5" $tagged) }}
+    {{- else if and (regexMatch $exact $tagged) (ne $tagged $wanted) }}
+      {{- fail (printf "the release runs etcd %s: take it over with etcdVersion=%s" $tagged $tagged) }}
+    {{- else if not (and (regexMatch $exact $wanted) (hasPrefix $tagged $wanted)) }}
+      {{- fail (printf "the image %s names no exact release. Set etcdVersion to the one that `kubectl exec %s-0 -- etcd --version` prints" .image $name) }}
+    {{- end }}
   {{- end }}
 {{- end }}
 {{- end }}
@@ -34,6 +41,10 @@
   {{- $shrinks := lt (int $.Values.replicaCount) (splitList "," .SEEDS | len) }}
   {{- if and $shrinks (not $.Values.preUpgradeJob.enabled) }}
     {{- fail "a lower replicaCount needs preUpgradeJob.enabled=true, which removes the surplus members" }}
+  {{- end }}
+  {{- $surplus := printf "data-%s-%d" $name (int $.Values.replicaCount) }}
+  {{- if and $shrinks (not $pod) (include "rusd.live" (list $ "PersistentVolumeClaim" $surplus) | fromJson) }}
+    {{- fail "no member runs that could remove the surplus ones, so keep replicaCount. If the cluster has never served, delete its volume claims instead" }}
   {{- end }}
   {{- $recovered := and .SURVIVOR (not $.Values.recovery.survivor) }}
   {{- range include "rusd.members" $ | splitList "," }}
