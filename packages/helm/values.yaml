@@ -215,7 +215,9 @@ customReadinessProbe: {}
 podSecurityContext:
   enabled: true
   fsGroup: 1001
+  # The chart uses Always where the files may be another user's.
   fsGroupChangePolicy: OnRootMismatch
+# If it is disabled, the user is still 1001, unless podSecurityContext or OpenShift chooses one.
 containerSecurityContext:
   enabled: true
   runAsNonRoot: true

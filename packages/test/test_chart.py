@@ -407,3 +407,41 @@ def test_job_checks_the_release_while_a_member_may_be_etcd(render, upgrade):
     assert release(upgrade({MEMBERS: rusd, "Pod/store-etcd-0": etcd["spec"]["template"]})) == "none"
     assert release(render()) == "none"
     assert release(upgrade({MEMBERS: rusd})) is None
+
+
+def user(item):
+    return (pod(item)["securityContext"] | containers(item)[0]["securityContext"]).get("runAsUser")
+
+
+@pytest.mark.parametrize(
+    ("setting", "expected"),
+    [
+        ("podSecurityContext.enabled=true", 1001),
+        ("podSecurityContext.enabled=false", 1001),
+        ("containerSecurityContext.enabled=true,containerSecurityContext.runAsUser=null", 1001),
+        ("podSecurityContext.runAsUser=0", 0),
+        ("global.compatibility.openshift.adaptSecurityContext=force", None),
+    ],
+)
+def test_pods_are_root_only_on_request(render, setting, expected):
+    objects = render("containerSecurityContext.enabled=false,history.enabled=true", setting)
+    assert [user(item) for item in objects.values() if "template" in item.get("spec", {})] == [expected] * 4
+
+
+def test_members_that_ran_as_root_can_still_read_their_files(render, upgrade):
+    live = {MEMBERS: render()[MEMBERS]}
+    containers(live[MEMBERS])[0]["securityContext"] = {}
+    assert user(upgrade(live, "containerSecurityContext.enabled=false")[MEMBERS]) is None
+    for objects in (upgrade(live), render("containerSecurityContext.enabled=false")):
+        assert pod(objects[MEMBERS])["securityContext"] == {"fsGroup": 1001, "fsGroupChangePolicy": "Always"}
+    assert pod(upgrade(render())[MEMBERS])["securityContext"]["fsGroupChangePolicy"] == "OnRootMismatch"
+    as_etcd(live[MEMBERS], "etcd:3.6.4")
+    assert user(upgrade(live, "containerSecurityContext.enabled=false", etcdVersion="3.6.4")[MEMBERS]) == 1001
+
+
+@pytest.mark.parametrize("section", ["", "preUpgradeJob."])
+def test_every_pod_can_read_its_credentials(render, section):
+    for item in render(EVERYTHING, f"{section}podSecurityContext.enabled=false").values():
+        if "template" in item.get("spec", {}):
+            mode = 0o440 if "fsGroup" in pod(item)["securityContext"] else 0o444
+            assert pod(item)["volumes"][0]["projected"]["defaultMode"] == mode

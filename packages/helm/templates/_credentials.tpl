@@ -37,15 +37,15 @@
 {{- end }}
 {{- end }}
 
-{{/* (list $ NAME…): a volume for /etc/rusd, with those of client/, peer/, password and tokenKey that are in use. */}}
+{{/* (list $ OWN NAME…): a volume for /etc/rusd, with those of client/, peer/, password and tokenKey that are in use. */}}
 {{- define "rusd.credentialsVolume" -}}
 {{- $root := first . -}}
 - name: credentials
   projected:
     # Without an fsGroup the files are root's.
-    defaultMode: {{ if and $root.Values.podSecurityContext.enabled $root.Values.podSecurityContext.fsGroup }}0440{{ else }}0444{{ end }}
+    defaultMode: {{ if (include "rusd.securityContext" (list $root (index . 1) "podSecurityContext") | fromJson).fsGroup }}0440{{ else }}0444{{ end }}
     sources:
-      {{- range $name := rest . }}
+      {{- range $name := slice . 2 }}
       {{- if has $name (list "client" "peer") }}
       {{- with include "rusd.certificate" (list $root $name) | fromJson }}
       - secret:

@@ -31,5 +31,5 @@ spec:
         {{- end }}
       {{- end }}
       {{- end }}
-      volumes: {{- include "rusd.credentialsVolume" (prepend .credentials $root) | nindent 8 }}
+      volumes: {{- include "rusd.credentialsVolume" (concat (list $root $own) .credentials) | nindent 8 }}
 {{- end }}

@@ -8,7 +8,7 @@ containers:
   - {{ include "rusd.memberContainer" . | indent 4 | trim }}
   {{- include "rusd.expand" (list . .Values.sidecars) | nindent 2 }}
 volumes:
-  {{- include "rusd.credentialsVolume" (list . "client" "peer" "password" "tokenKey") | nindent 2 }}
+  {{- include "rusd.credentialsVolume" (list . .Values "client" "peer" "password" "tokenKey") | nindent 2 }}
   - {name: tmp, emptyDir: {}}
   {{- if .Values.recovery.survivor }}
   - name: data

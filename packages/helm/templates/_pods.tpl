@@ -1,16 +1,5 @@
 {{/* What the members, the Jobs and the recorder have in common. OWN is their section of the values. */}}
 
-{{/* (list $ OWN KEY) */}}
-{{- define "rusd.securityContext" -}}
-{{- $root := first . }}
-{{- $context := mergeOverwrite (get $root.Values (last .) | deepCopy) (get (index . 1) (last .) | default dict) }}
-{{- $adapt := $root.Values.global.compatibility.openshift.adaptSecurityContext }}
-{{- if or (eq $adapt "force") (and (eq $adapt "auto") ($root.Capabilities.APIVersions.Has "security.openshift.io/v1")) }}
-{{- $context = omit $context "fsGroup" "runAsUser" "runAsGroup" }}
-{{- end -}}
-securityContext: {{ $context.enabled | ternary (omit $context "enabled") dict | toJson }}
-{{- end }}
-
 {{/* (list $ OWN) */}}
 {{- define "rusd.podFields" -}}
 {{- $values := (first .).Values }}
@@ -24,7 +13,7 @@ securityContext: {{ $context.enabled | ternary (omit $context "enabled") dict | 
 # A Service named etcd would set ETCD_* variables.
 enableServiceLinks: false
 automountServiceAccountToken: {{ $own.automountServiceAccountToken | default false }}
-{{ include "rusd.securityContext" (append . "podSecurityContext") }}
+securityContext: {{ include "rusd.podSecurityContext" . }}
 {{- include "rusd.fields" (list (first .) (set $fields "imagePullSecrets" (uniq $secrets))) }}
 {{- end }}
 
@@ -38,7 +27,7 @@ imagePullPolicy: {{ .pullPolicy }}
 {{- end }}
 command: [rusd]
 terminationMessagePolicy: FallbackToLogsOnError
-{{ include "rusd.securityContext" (append . "containerSecurityContext") }}
+securityContext: {{ include "rusd.containerSecurityContext" . }}
 {{- end }}
 
 {{/* (list $ OWN COMPONENT): the metadata of a pod that the NetworkPolicy admits as a client. */}}

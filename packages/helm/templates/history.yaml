@@ -39,7 +39,7 @@ spec:
             - {name: backup, mountPath: /backup}
             {{- end }}
       volumes:
-        {{- include "rusd.credentialsVolume" (list . "client") | nindent 8 }}
+        {{- include "rusd.credentialsVolume" (list . $history "client") | nindent 8 }}
         - {name: tmp, emptyDir: {}}
         {{- if not $history.s3Url }}
         - name: backup
