@@ -284,6 +284,8 @@ def test_parent_chart_keeps_its_values(parent):
         ("extraArgs={--data-dir=/tmp}", "the chart sets it"),
         ("extraEnvVars[0].name=ETCD_ROOT_PASSWORD", "use auth.rbac"),
         ("extraEnvVars[0].name=ETCD_WAL_DIR,extraEnvVars[0].value=/bitnami/etcd/wal", "path of Bitnami's"),
+        ("extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/etc/rusd/", "mounts a volume there"),
+        ("extraVolumes[0].name=data,persistence.enabled=false", "member's own volume"),
         (f"fullnameOverride={'a' * 53}", "more than 52"),
     ],
 )
@@ -445,3 +447,35 @@ def test_every_pod_can_read_its_credentials(render, section):
         if "template" in item.get("spec", {}):
             mode = 0o440 if "fsGroup" in pod(item)["securityContext"] else 0o444
             assert pod(item)["volumes"][0]["projected"]["defaultMode"] == mode
+
+
+@pytest.mark.parametrize(
+    ("name", "path"), [("tmp", "/a"), ("credentials", "/a"), ("snapshot", "/a"), ("a", "/var/tmp")]
+)
+def test_extra_volume_collides_with_none_of_the_charts(render, name, path):
+    mount = f"extraVolumeMounts[0].name={name},extraVolumeMounts[0].mountPath={path}"
+    objects = render(EVERYTHING, f"extraVolumes[0].name={name},extraVolumes[0].emptyDir.medium=Memory", mount)
+    assert {"name": name, "mountPath": path} in containers(objects[MEMBERS])[0]["volumeMounts"]
+    for item in objects.values():
+        if "template" in item.get("spec", {}):
+            volumes = ["data", *(volume["name"] for volume in pod(item)["volumes"])]
+            mounts = containers(item)[0]["volumeMounts"]
+            assert all(volumes.count(mount["name"]) == 1 for mount in mounts)
+            assert all(len({mount[field] for mount in mounts}) == len(mounts) for field in ("name", "mountPath"))
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        {"extraEnvVars": [{"name": "ETCD_INITIAL_CLUSTER_STATE", "value": "new"}]},
+        {"extraArgs": ["--initial-cluster-state=new", "--max-txn-ops=9"]},
+        {"extraArgs": ["--initial-cluster-state", "new", "--max-txn-ops=9"]},
+        {"extraVolumes": [{"name": "data", "emptyDir": {}}]},
+    ],
+)
+def test_recovery_works_with_the_values_of_the_install(render_file, values):
+    name = "Pod/store-etcd-0-recovery"
+    recovery = {"recovery": {"survivor": "store-etcd-0"}, "extraArgs": ["--max-txn-ops=9"]}
+    expected = render_file(recovery)[name]
+    assert render_file(recovery | values)[name] == expected
+    assert {"name": "ETCD_INITIAL_CLUSTER_STATE", "value": "existing"} in containers(expected)[0]["env"]

@@ -40,7 +40,7 @@
 {{/* (list $ OWN NAME…): a volume for /etc/rusd, with those of client/, peer/, password and tokenKey that are in use. */}}
 {{- define "rusd.credentialsVolume" -}}
 {{- $root := first . -}}
-- name: credentials
+- name: {{ include "rusd.volumeName" (list $root "credentials") }}
   projected:
     # Without an fsGroup the files are root's.
     defaultMode: {{ if (include "rusd.securityContext" (list $root (index . 1) "podSecurityContext") | fromJson).fsGroup }}0440{{ else }}0444{{ end }}

@@ -12,8 +12,6 @@ advertise-client-urls: {{ include "rusd.memberUrl" (list . "client" $member) }}
 initial-advertise-peer-urls: {{ include "rusd.memberUrl" (list . "peer" $member) }}
 {{- if $survivor }}
 force-new-cluster: true
-# On an empty volume this fails, where "new" would found an empty cluster.
-initial-cluster-state: existing
 initial-cluster: {{ $member }}={{ include "rusd.memberUrl" (list . "peer" $member) }}
 {{- else }}
 {{ include "rusd.selfJoinFlags" . }}

@@ -27,7 +27,7 @@ spec:
           env: {{- include "rusd.clientEnv" $root | nindent 12 }}
           resources: {{ toJson $own.resources }}
           volumeMounts:
-            - {name: credentials, mountPath: /etc/rusd, readOnly: true}
+            - {name: {{ include "rusd.volumeName" (list $root "credentials") }}, mountPath: /etc/rusd, readOnly: true}
         {{- end }}
       {{- end }}
       {{- end }}

@@ -9,7 +9,7 @@ containers:
   {{- include "rusd.expand" (list . .Values.sidecars) | nindent 2 }}
 volumes:
   {{- include "rusd.credentialsVolume" (list . .Values "client" "peer" "password" "tokenKey") | nindent 2 }}
-  - {name: tmp, emptyDir: {}}
+  - {name: {{ include "rusd.volumeName" (list . "tmp") }}, emptyDir: {}}
   {{- if .Values.recovery.survivor }}
   - name: data
     persistentVolumeClaim: {claimName: data-{{ .Values.recovery.survivor }}}
@@ -17,10 +17,15 @@ volumes:
   - {name: data, emptyDir: {}}
   {{- end }}
   {{- if .Values.startFromSnapshot.enabled }}
-  - name: snapshot
+  - name: {{ include "rusd.volumeName" (list . "snapshot") }}
     persistentVolumeClaim: {claimName: {{ tpl .Values.startFromSnapshot.existingClaim . | quote }}}
   {{- end }}
-  {{- include "rusd.expand" (list . .Values.extraVolumes) | nindent 2 }}
+  {{- range include "rusd.expand" (list . .Values.extraVolumes) | fromYamlArray }}
+  {{- /* A StatefulSet replaces such a volume with the claim, but Kubernetes would reject the recovery pod. */}}
+  {{- if ne .name "data" }}
+  - {{ toJson . }}
+  {{- end }}
+  {{- end }}
 {{- end }}
 
 {{- define "rusd.memberContainer" -}}
@@ -30,11 +35,15 @@ args:
   {{- range $flag, $value := include "rusd.flags" . | fromYaml }}
   - {{ printf "--%s=%v" $flag $value | quote }}
   {{- end }}
-  {{- include "rusd.expand" (list . .Values.extraArgs) | nindent 2 }}
+  {{- include "rusd.extraArgs" . | nindent 2 }}
 env:
   - {name: MY_POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
   - {name: MY_POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
-  {{- include "rusd.expand" (list . .Values.extraEnvVars) | nindent 2 }}
+  {{- if .Values.recovery.survivor }}
+  {{- /* On an empty volume this fails, where "new" would found an empty cluster. A flag would conflict with envFrom. */}}
+  - {name: ETCD_INITIAL_CLUSTER_STATE, value: existing}
+  {{- end }}
+  {{- include "rusd.extraEnvVars" . | nindent 2 }}
 envFrom:
   - configMapRef: {name: {{ include "rusd.fullname" . }}-seeds}
   {{- with .Values.extraEnvVarsCM }}
@@ -51,10 +60,12 @@ ports:
 resources: {{- include "rusd.expand" (list . .Values.resources) | default (include "rusd.resourcesPreset" .) | nindent 2 }}
 volumeMounts:
   - {name: data, mountPath: /var/lib/etcd}
-  - {name: credentials, mountPath: /etc/rusd, readOnly: true}
-  - {name: tmp, mountPath: /var/tmp}
+  - {name: {{ include "rusd.volumeName" (list . "credentials") }}, mountPath: /etc/rusd, readOnly: true}
+  {{- if not (include "rusd.isMounted" (list . "/var/tmp")) }}
+  - {name: {{ include "rusd.volumeName" (list . "tmp") }}, mountPath: /var/tmp}
+  {{- end }}
   {{- if .Values.startFromSnapshot.enabled }}
-  - {name: snapshot, mountPath: /snapshot, readOnly: true}
+  - {name: {{ include "rusd.volumeName" (list . "snapshot") }}, mountPath: /snapshot, readOnly: true}
   {{- end }}
   {{- include "rusd.expand" (list . .Values.extraVolumeMounts) | nindent 2 }}
 {{- end }}

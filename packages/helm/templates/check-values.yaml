@@ -15,6 +15,14 @@
     {{- fail (printf "%s names a path of Bitnami's image. The volume is at /var/lib/etcd, and the certificates are in /etc/rusd" $name) }}
   {{- end }}
 {{- end }}
+{{- range list "/var/lib/etcd" "/etc/rusd" (and .Values.startFromSnapshot.enabled "/snapshot") | compact }}
+  {{- if include "rusd.isMounted" (list $ .) }}
+    {{- fail (printf "extraVolumeMounts cannot have %s: the chart mounts a volume there" .) }}
+  {{- end }}
+{{- end }}
+{{- if and (not .Values.persistence.enabled) (ne (include "rusd.volumeName" (list . "data")) "data") }}
+  {{- fail "extraVolumes cannot have the name data: that is the member's own volume" }}
+{{- end }}
 {{- with .Values.persistentVolumeClaimRetentionPolicy }}
   {{- if and .enabled (has "Delete" (values .)) }}
     {{- fail "persistentVolumeClaimRetentionPolicy cannot be Delete: this chart never deletes a volume" }}

@@ -33,7 +33,7 @@ spec:
           {{- end }}
           resources: {{ toJson $history.resources }}
           volumeMounts:
-            - {name: credentials, mountPath: /etc/rusd, readOnly: true}
+            - {name: {{ include "rusd.volumeName" (list . "credentials") }}, mountPath: /etc/rusd, readOnly: true}
             - {name: tmp, mountPath: /var/tmp}
             {{- if not $history.s3Url }}
             - {name: backup, mountPath: /backup}
