@@ -479,3 +479,14 @@ def test_recovery_works_with_the_values_of_the_install(render_file, values):
     expected = render_file(recovery)[name]
     assert render_file(recovery | values)[name] == expected
     assert {"name": "ETCD_INITIAL_CLUSTER_STATE", "value": "existing"} in containers(expected)[0]["env"]
+
+
+def test_parent_gets_names_from_common_unless_it_has_the_library(parent, upgrade):
+    calls = (f'{{{{ include "common.names.{name}" .Subcharts.etcd }}}}' for name in ("fullname", "name", "namespace"))
+    (parent / "templates/names.yaml").write_text(f"apiVersion: v1\nkind: Secret\nmetadata:\n  name: {'.'.join(calls)}")
+    assert "Secret/store-etcd.etcd.shop" in upgrade({})
+    library = {"templates/_names.tpl": '{{ define "common.names.fullname" }}real{{ end }}'}
+    write_chart(parent / "charts/queue", {})
+    write_chart(parent / "charts/queue/charts/keeper", {})
+    write_chart(parent / "charts/queue/charts/keeper/charts/common", library, type="library")
+    assert "Secret/real.etcd.shop" in upgrade({})
