@@ -29,9 +29,9 @@ def image(settings: dict[str, dict[str, Any]], files: list[File]) -> bytes:
     return archives.images(settings, files, "amd64", 0, "1970-01-01T00:00:00Z", compress=False)
 
 
-def image_of(name: str, program: Path, *arguments: str) -> bytes:
+def image_of(names: list[str], program: Path, *arguments: str) -> bytes:
     files = [File(f"bin/{program.name}", program.read_bytes(), 0o755), *libraries(program)]
-    return image({name: {"Env": ["PATH=/bin"], "Cmd": [program.name, *arguments]}}, files)
+    return image({name: {"Env": ["PATH=/bin"], "Cmd": [program.name, *arguments]} for name in names}, files)
 
 
 def pack(rusd: Path) -> dict[str, bytes]:
@@ -44,6 +44,6 @@ def pack(rusd: Path) -> dict[str, bytes]:
     return {
         f"{name}-image.tar": image(settings, build.image_files(programs, []) + libraries(*paths.values())),
         f"{name}.tar.gz": gzip.compress(archives.tar(build.tar_files(programs, []), 0, f"{name}/"), 0),
-        "etcd-image.tar": image_of(f"etcd:{ETCD_TAG}", BIN / "etcd"),
-        "pause-image.tar": image_of("pause:1", Path("/bin/sleep"), "infinity"),
+        "etcd-image.tar": image_of([f"etcd:{ETCD_TAG}", "etcd:latest"], BIN / "etcd"),
+        "pause-image.tar": image_of(["pause:1"], Path("/bin/sleep"), "infinity"),
     }

@@ -51,6 +51,26 @@ def install(release: Release) -> None:
     writer.verify()
 
 
+def broken_install(release: Release) -> None:
+    """The image is missing, and then a value is wrong. The manual's steps correct one after the other."""
+
+    def repair(settings: str) -> None:
+        release.follow("helm: Repair a first install", {"image.registry=registry.example": settings})
+
+    def all_wait_with(reason: str) -> bool:
+        return [reason in str(pod["status"]) for pod in release.pods()] == [True] * 3
+
+    wrong = "image.tag=missing,image.pullPolicy=Never,autoCompactionRetention=nonsense"
+    release.helm("install", SLOW_NODE, f"--set=auth.rbac.create=false,{wrong}")
+    wait_for("three pods without an image", lambda: all_wait_with("ErrImageNeverPull"))
+    repair("image.tag=")
+    wait_for("three crashed members", lambda: all_wait_with("nonsense"))
+    repair("autoCompactionRetention=1h,auth.rbac.create=true")
+    release.log_in()
+    Writer(release).write_some()
+    requires_login(release)
+
+
 def upgrade(release: Release) -> None:
     release.install()
     writer, members = Writer(release), release.member_ids()
@@ -123,12 +143,16 @@ def tls(release: Release) -> None:
         expect(error_of(lambda: run(*curl, f"https://{release.host(0)}:{port}/version")), "alert")
 
 
-def takeover(release: Release) -> None:
-    release.helm("install", SLOW_NODE, f"--set=etcdImage=etcd:{ETCD_TAG},auth.token.type=jwt", chart=LIKE_BITNAMI)
+def install_etcd(release: Release, tag: str) -> None:
+    release.helm("install", SLOW_NODE, f"--set=etcdImage=etcd:{tag},auth.token.type=jwt", chart=LIKE_BITNAMI)
     release.wait_until_ready()
     release.log_in()
     release.query("user", "add", release.user[0].removeprefix("--user="))
     release.etcdctl("auth", "enable")
+
+
+def takeover(release: Release) -> None:
+    install_etcd(release, ETCD_TAG)
     expect(error_of(lambda: release.helm("upgrade", "--set=etcdVersion=3.5", DRY_RUN)), f"runs etcd {ETCD_VERSION}")
 
     writer, members = Writer(release), release.member_ids()
@@ -141,6 +165,23 @@ def takeover(release: Release) -> None:
     requires_login(release)
     with writer.writing():
         release.follow("helm: Replace a member")
+
+
+def latest_takeover(release: Release) -> None:
+    """The image's tag names no release, so only the Job can reject a wrong one."""
+    install_etcd(release, "latest")
+    writer, members, pods = Writer(release), release.member_ids(), release.pod_ids()
+    expect(error_of(lambda: release.helm("upgrade", DRY_RUN)), "names no exact release")
+    expect(run("kubectl", "exec", pod_name(0), "--", "etcd", "--version"), ETCD_VERSION)
+    section = "helm: Take over from Bitnami's chart"
+    with writer.writing():
+        expect(error_of(lambda: release.follow(section, {ETCD_VERSION: "3.5.36"})), "pre-upgrade")
+        expect(run("kubectl", "logs", "job/store-etcd-check", "-c", "ready"), f"runs etcd {ETCD_VERSION}")
+        assert release.pod_ids() == pods
+        release.follow(section)
+    assert release.member_ids() == members
+    for ordinal in range(3):
+        expect(release.http(ordinal, "/metrics"), "rusd_disk_full")
 
 
 def old_takeover(release: Release) -> None:
@@ -161,4 +202,4 @@ def old_takeover(release: Release) -> None:
     wait_for("the pods' adoption", lambda: all("ownerReferences" in pod["metadata"] for pod in release.pods()))
 
 
-SCENARIOS = [install, upgrade, scale, single, tls, takeover, old_takeover]
+SCENARIOS = [install, broken_install, upgrade, scale, single, tls, takeover, latest_takeover, old_takeover]

@@ -45,6 +45,7 @@ spec:
       containers:
         - name: etcd
           image: {{ .Values.etcdImage }}
+          imagePullPolicy: IfNotPresent
           command: [etcd]
           args: {{ toJson .Values.extraArgs }}
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
