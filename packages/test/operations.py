@@ -142,7 +142,8 @@ def monitor(manual: Manual) -> None:
     expect(manual.follow("monitor: Find what fills the store"), " /registry/pods/\n", "Compaction would free")
     names = set(re.findall(r"\b(?:etcd|process)_\w+", (ROOT / "docs/alerts.yml").read_text()))
     assert len(names) > 5, names
-    for name in names:
+    # Those about received snapshots appear with the first one.
+    for name in (name for name in names if "snapshot_receive" not in name):
         # Metrics about peers appear after half a minute.
         manual.run(f"until curl -s 127.0.0.1:2381/metrics | grep -q ^{name}; do sleep 1; done")
 
