@@ -281,7 +281,7 @@ impl Schedule {
         };
         plan_checkpoint(&mut self.checkpoints, self.checkpoint_interval, id, entry, now);
         if remaining > 0 {
-            if end.saturating_duration_since(now) <= entry.life() {
+            if end.saturating_duration_since(now) <= entry.life() || entry.clearing.is_some() {
                 return Checkpointed::Noted;
             }
             entry.clearing = Some(now);
