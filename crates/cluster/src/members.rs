@@ -433,11 +433,11 @@ pub fn subject(request: &rpc::Request) -> Subject<'_> {
     if let Some(id) = attributes_path_id(&request.path) {
         return Subject::Attributes(id);
     }
-    let version = std::str::from_utf8(&request.val).ok().filter(|text| is_version(text));
-    match version {
-        Some(version) if request.path == VERSION_PATH.as_bytes() => Subject::Version(version),
-        _ => Subject::Tree,
+    if request.path != VERSION_PATH.as_bytes() {
+        return Subject::Tree;
     }
+    let version = std::str::from_utf8(&request.val).ok().filter(|text| is_version(text));
+    version.map_or(Subject::Tree, Subject::Version)
 }
 
 /// etcd finds `/0/members/<id>/attributes` anywhere in a path, and takes the id from before the
