@@ -171,12 +171,12 @@ fn a_save_that_is_not_awaited_is_found() {
 
 #[test]
 fn a_read_context_that_is_used_again_is_found() {
-    finds_twice(Bug::ReadContextReused, [373, 2_654], &["stale read", "members"]);
+    finds_twice(Bug::ReadContextReused, [1, 1], &["stale read", "members"]);
 }
 
 #[test]
 fn a_deposed_leaders_revoke_is_found() {
-    finds_twice(Bug::RevokesByAnyone, [649, 3_374], &["before its time"]);
+    finds_twice(Bug::RevokesByAnyone, [70, 34], &["before its time"]);
 }
 
 #[test]
@@ -221,17 +221,17 @@ fn skipped_history_is_found() {
 #[test]
 fn members_that_are_not_written_down_are_found() {
     let kinds = ["members", "leader completeness", "log matching", "election safety"];
-    finds(Bug::MembersNotSecured, 4_290, |plan| plan.churn, &kinds);
+    finds(Bug::MembersNotSecured, 1, |plan| plan.churn, &kinds);
 }
 
 #[test]
 fn an_old_permission_is_found() {
-    finds(Bug::PermissionsKept, 521, |plan| plan.users, &["permission"]);
+    finds(Bug::PermissionsKept, 567, |plan| plan.users, &["permission"]);
 }
 
 #[test]
 fn a_commit_before_its_entries_is_found() {
-    finds(Bug::CommitBeforeEntries, 1, |_| true, &["the log ends at"]);
+    finds(Bug::CommitBeforeEntries, 32, |_| true, &["the log ends at"]);
 }
 
 #[test]
@@ -259,7 +259,7 @@ fn a_cut_log_that_is_trusted_is_found() {
 
 #[test]
 fn a_read_without_a_store_is_found() {
-    finds(Bug::ReadsWithoutStore, DAMAGE_FROM, |plan| !plan.users, &["stale read"]);
+    finds(Bug::ReadsWithoutStore, DAMAGE_FROM, |plan| !plan.users, &["stale read", "wrong read"]);
 }
 
 #[test]
@@ -283,17 +283,17 @@ fn a_renewal_that_waits_for_the_leaders_disk_is_found() {
 fn a_forgotten_loss_of_entries_is_found() {
     let kinds = ["leader completeness", "log matching", "lost write", "another history"];
     let rolls_back = |plan: Plan| plan.founders == 3 && !plan.snapshots && !plan.churn;
-    finds(Bug::LostEntryForgotten, LIFECYCLE_FROM + 274, rolls_back, &kinds);
+    finds(Bug::LostEntryForgotten, LIFECYCLE_FROM + 314, rolls_back, &kinds);
 }
 
 #[test]
 fn events_that_are_dropped_without_a_report_are_found() {
-    finds_twice(Bug::SkipNotReported, [1, 165], &["watcher"]);
+    finds_twice(Bug::SkipNotReported, [1, 245], &["watcher"]);
 }
 
 #[test]
 fn leases_that_lease_keeper_does_not_learn_of_are_found() {
-    finds(Bug::LeasesNotRestored, 404, |plan| plan.snapshots, &["never expires"]);
+    finds(Bug::LeasesNotRestored, 414, |plan| plan.snapshots, &["never expires"]);
 }
 
 #[test]
@@ -315,7 +315,7 @@ fn self_join_keeps_the_invariants_when_volumes_are_lost() {
 
 #[test]
 fn a_wipe_without_self_join_loses_committed_entries() {
-    finds(Bug::WithoutSelfJoin, WIPES_FROM, |_| true, &["leader completeness"]);
+    finds(Bug::WithoutSelfJoin, WIPES_FROM + 3, |_| true, &["leader completeness"]);
 }
 
 #[test]

@@ -165,15 +165,18 @@ impl Process {
     }
 
     fn on_lease_timer(&mut self) {
-        let delay = self.leases.on_timer().as_micros() as u64 + 1;
-        self.runtime.post_after(delay, Task::LeaseTimer(self.restarts));
-        while let Some(request) = self.lease_requests.take() {
-            // By the time that these are proposed another member may lead, and takes them.
+        let ticked_at = self.state().raft.ticked_at();
+        let is_raft_paused = ticked_at
+            .is_none_or(|at| self.runtime.now() > at + 2 * self.handle.timing().tick_interval);
+        while !is_raft_paused && let Some(request) = self.lease_requests.take() {
+            // These are of earlier timers. By now another member may lead, and takes them.
             let RaftRequest::ProposeAsLeader { payloads, .. } = request else { continue };
             for payload in payloads {
                 let _ = self.handle.submit(InternalRaftRequest::decode(payload).unwrap(), None);
             }
         }
+        let delay = self.leases.on_timer().as_micros() as u64 + 1;
+        self.runtime.post_after(delay, Task::LeaseTimer(self.restarts));
     }
 
     fn follow_up_watches(&mut self) {

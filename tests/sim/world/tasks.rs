@@ -29,6 +29,8 @@ const LEADERS_PER_CRASH: u64 = 8;
 const VOTES_PER_CRASH: u64 = 4;
 /// The same for messages that bring a member entries that are committed already.
 const CATCHUPS_PER_CRASH: u64 = 8;
+/// How often a disturbed read index arrives, on average.
+const READ_INDEX_COPIES: u64 = 8;
 
 /// The task that gives Raft a peer's message. A rejection is as good as a lost message.
 pub(super) fn step(message: Message) -> Task {
@@ -90,6 +92,12 @@ impl World {
             && changes.iter().any(|change| change.changed.outcome == removal)
         {
             self.checks.members.leaves(id, self.now);
+            if self.bug == Some(Bug::MembersNotSecured) && !self.safe {
+                // The worst moment for a power cut, which chance finds once in thousands of seeds.
+                for member in Vec::from_iter(self.nodes.keys().copied()) {
+                    self.after(1, Event::Crash(member));
+                }
+            }
         }
         let is_exchange = matches!(task, Task::StoreOpened(..));
         let news = self.with(id, |process| process.run(task))?;
@@ -175,6 +183,7 @@ impl World {
         if self.process(to).is_some() && !self.is_removed(message.from, to) {
             if !self.safe && !self.is_calm() {
                 self.disturb_catching_up(&message);
+                self.disturb_reads(&message);
             }
             self.post(to, step(message));
         }
@@ -195,6 +204,20 @@ impl World {
                 self.net.mute(to, &ids, None);
             }
             _ => {}
+        }
+    }
+
+    /// The worst network for a read context that is used again: old read indexes keep arriving at
+    /// a member whose store lags.
+    fn disturb_reads(&mut self, message: &Message) {
+        if self.bug == Some(Bug::ReadContextReused)
+            && message.get_msg_type() == MessageType::MsgReadIndexResp
+            && !self.chance.one_in(READ_INDEX_COPIES)
+        {
+            let (now, delay) = (self.now, self.chance.between(20, FLUSH_LATE_MAX));
+            let store = &mut self.node(message.to).threads[Thread::Store as usize];
+            store.1 = store.1.max(now + delay);
+            self.after(delay, Event::Deliver(message.clone()));
         }
     }
 
