@@ -50,12 +50,12 @@ func runShort(f *harness.Flags) {
 		step.Must(judge.Start())
 		code, exited := judge.WaitExit(shortLimit)
 		judge.Term()
-		mark, tail := "ok  ", judge.LogTail(1)
+		mark, tail := "ok  ", fmt.Sprintf("%.160s", judge.LogTail(1))
 		if !exited || code != 0 {
 			mark, tail = "FAIL", judge.LogTail(20)
 			failed++
 		}
-		fmt.Printf("%s %-45s %5.1f s  %.160s\n", mark, s.name+" "+s.flags, time.Since(start).Seconds(), tail)
+		fmt.Printf("%s %-45s %5.1f s  %s\n", mark, s.name+" "+s.flags, time.Since(start).Seconds(), tail)
 	}
 	fmt.Printf("%d judges, %d failed, %v\n", ran, failed, time.Since(began).Round(time.Second))
 	if failed > 0 || ran == 0 {
