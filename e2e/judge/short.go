@@ -31,7 +31,7 @@ var short = []struct{ name, flags string }{
 }
 
 // shortLimit is how long each may take on a busy machine.
-const shortLimit = 90 * time.Second
+const shortLimit = 3 * time.Minute
 
 func runShort(f *harness.Flags) {
 	only := f.Only("judges")
