@@ -7,7 +7,8 @@ cd
 
 mount -t cgroup2 cgroup2 /sys/fs/cgroup
 mount --make-rshared /
-modprobe -a virtio_net virtio-rng overlay br_netfilter veth
+# kube-proxy exits unless nf_conntrack is loaded, which the kubelet does only after a while.
+modprobe -a virtio_net virtio-rng overlay br_netfilter veth nf_conntrack
 sysctl net.ipv4.ip_forward=1
 hostname "$NODE_NAME"
 ip link set lo up
