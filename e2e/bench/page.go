@@ -66,7 +66,7 @@ var sections = []section{
 		{"5,000 nodes: written by the processes per call", largeCluster, "", writtenPerThousand},
 		{"5,000 nodes: context switches per call", largeCluster, "", contextSwitches},
 		{"5,000 nodes: write p99", largeCluster, "", p99},
-		{"5,000 nodes: memory", largeCluster, "", peakMemory},
+		{"5,000 nodes: RSS", largeCluster, "", peakMemory},
 		{"500 nodes: CPU time per call", smallCluster, "", cpuPerThousand},
 		{"500 nodes: written to the device per call", smallCluster, "", devicePerThousand},
 		{"500 nodes: written by the processes per call", smallCluster, "", writtenPerThousand},
@@ -76,7 +76,7 @@ var sections = []section{
 		{"No pauses, 1 member: calls", unpacedSingle, "", requestsPerSecond},
 		{"No pauses, 1 member: CPU time per call", unpacedSingle, "", cpuPerThousand},
 		{"No pauses, 1 member, 150,000 pods: CPU time per call", unpacedLarge, "", cpuPerThousand},
-		{"No pauses, 1 member, 150,000 pods: memory", unpacedLarge, "", peakMemory},
+		{"No pauses, 1 member, 150,000 pods: RSS", unpacedLarge, "", peakMemory},
 	}},
 	{title: "Network disks and distant members", text: "The Kubernetes workload with 2,000 nodes, or 320 calls a " +
 		"second. The delays are simulated, in the same way for both servers: a seccomp filter holds each fsync, and a TCP proxy " +
@@ -93,10 +93,10 @@ var sections = []section{
 		"and values of 100 bytes. The 3 million keys are written in random order. etcd counts all remaining keys for " +
 		"every page. This is a synthetic client, not a Kubernetes cluster.", figures: []selection{
 		{"Page out of 300,000 keys, median", smallPages, "", p50},
-		{"Memory while paging 300,000 keys", smallPages, "", peakMemory},
+		{"RSS while paging 300,000 keys", smallPages, "", peakMemory},
 		{"Page out of 3 million keys, median", largePages, "", p50},
 		{"The same page again, median", largePages, readBefore, p50},
-		{"Memory while paging 3 million keys", largePages, "", peakMemory},
+		{"RSS while paging 3 million keys", largePages, "", peakMemory},
 	}},
 	{title: "Writes, reads and watches", text: "Puts have 256-byte values and are fsynced.", figures: []selection{
 		{"Puts, 1 client", lonePut, "", requestsPerSecond},
@@ -110,7 +110,7 @@ var sections = []section{
 		{"Watch events to 10 clients", "watch latency, 10 clients, puts without a pause", "", requestsPerSecond},
 		{"Watch events to 10 streams of 100 watchers", watchThroughput, "", requestsPerSecond},
 		{"One event to 10,000 watchers, median", "overload: an event to the last of 10,000 watchers on 100 streams", "", p50},
-		{"Memory with 1 million watchers", "overload: 1,000,000 watchers on 1,000 streams", "", peakMemory},
+		{"RSS with 1 million watchers", "overload: 1,000,000 watchers on 1,000 streams", "", peakMemory},
 		{"Put median at 500/s, 3 members", stalled, beforeIt, p50},
 		{"Put p99 at 500/s, 3 members", stalled, beforeIt, p99},
 		{"Put p99 at 500/s, 1 member, empty store", slowWatch, beforeIt, p99},
@@ -118,15 +118,15 @@ var sections = []section{
 	{title: "Overload and failures", text: "Put latency is that of a separate client at 500 puts/s.", figures: []selection{
 		{"Put p99 while 200 clients list 2 MB", listBurst, "puts at 500/s " + besideIt, p99},
 		{"Put p99 while 8 clients list 100 MB", hugeLists, besideCallers, p99},
-		{"Memory while 8 clients list 100 MB", hugeLists, "", peakMemory},
-		{"Memory with 10 watchers 200 MB behind", slowWatch, "", peakMemory},
+		{"RSS while 8 clients list 100 MB", hugeLists, "", peakMemory},
+		{"RSS with 10 watchers 200 MB behind", slowWatch, "", peakMemory},
 		{"Failover after SIGKILL, median", "SIGKILL of one of 3 leaders to the next put", "", p50},
 		{"Failover when the leader's disk stalls", stalled, "", p50},
 		{"Put p99 while a follower's disk stalls", stalled, besideFollower, p99},
 	}},
 	{title: "Large stores", text: "The store has a million keys with 1 KiB values, unless stated. [Scale](scale.md) has larger ones.", figures: []selection{
 		{"Restart after SIGKILL", largeStart, "", p50},
-		{"Memory after that restart", largeStart, "", peakMemory},
+		{"RSS after that restart", largeStart, "", peakMemory},
 		{"Data directory", largeStart, "", onDisk},
 		{"Restart, 3 million keys, killed after writes", restartsRow, "", p50},
 		{"Restart, 3 million keys, killed after ten quiet seconds", restartsRow, afterQuiet, p50},
@@ -150,12 +150,12 @@ var sections = []section{
 var headlines = []selection{
 	{"CPU time per call, 5,000 Kubernetes nodes", largeCluster, "", cpuPerThousand},
 	{"Write p99, 5,000 Kubernetes nodes", largeCluster, "", p99},
-	{"Memory, 5,000 Kubernetes nodes", largeCluster, "", peakMemory},
+	{"RSS with mapped files, 5,000 nodes", largeCluster, "", peakMemory},
 	{"CPU time per put, 1 client", lonePut, "", cpuPerThousand},
 	{"CPU time per put, 1,000 clients", manyPuts, "", cpuPerThousand},
 	{"Page out of 300,000 keys, median", smallPages, "", p50},
 	{"Put p99 while 200 clients list 2 MB", listBurst, "puts at 500/s " + besideIt, p99},
-	{"Memory after restart, 1 GB store", largeStart, "", peakMemory},
+	{"RSS with mapped files, 1 GB restart", largeStart, "", peakMemory},
 	{"Restart after SIGKILL, 1 GB store", largeStart, "", p50},
 	{"Defragmentation, 1 GB store", defrag, "", p50},
 }
@@ -290,8 +290,12 @@ Lower is better. [results.json](` + resultsFile + `) has all cases and rounds.
 // method describes the runs, and the groups of cases that they have.
 func (r results) method() string {
 	text := "\n## Method\n\n" + r.runTables() + `A figure is the median of its rounds. The servers take turns, each case on a fresh data directory. The load comes from
-etcd's own benchmark tool where that can generate it. Cases have one member unless stated; memory is peak RSS, summed over
+etcd's own benchmark tool where that can generate it. Cases have one member unless stated; RSS is the peak, summed over
 the members. A p99 of a few milliseconds can halve or double between runs.
+
+RSS flatters rusd: it counts etcd's mapped database file, but not the page cache that rusd reads through, and the kernel
+can reclaim both. In anonymous memory, which it cannot reclaim, rusd needs more than etcd under the Kubernetes workload,
+and much less with a million keys.
 `
 	for _, s := range sections {
 		if len(r.selected(s.figures)) > 0 {
