@@ -17,6 +17,8 @@ var timedTests = []*regexp.Regexp{
 	// A fixed number of calls within a time limit.
 	regexp.MustCompile(`^TestCtlV3AuthCertCNWithWithConcurrentOperation$`),
 	regexp.MustCompile(`^TestEtcdHealthyWithTinySnapshotCatchupEntries$`),
+	// etcdctl has 200 ms to start and install its signal handler.
+	regexp.MustCompile(`^TestCtlV3(Elect|Lock)$`),
 	// Its case "corrupt" has 20 s for four starts of a member and eleven of etcdctl, which each take a second on busy CPUs.
 	regexp.MustCompile(`^TestHTTPLivezReadyzHandler$`),
 }
