@@ -45,10 +45,10 @@ if [[ $verb == packages || $verb == kubelet ]]; then
   want python3 python3
   [[ -e /usr/share/zoneinfo/Asia/Tokyo ]] || packages+=(tzdata)
 fi
-if [[ $verb == lint || $verb == verify || $verb == chart || $verb == clients ]]; then
+if [[ $verb == lint || $verb == verify || $verb == chart || $verb == clients || $verb == versus ]]; then
   python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
 fi
-if [[ $verb == versus || $verb == random-ops ]]; then
+if [[ $verb == versus || $verb == random-ops || $verb == chaos ]]; then
   want unshare util-linux
   want ip iproute2
   want nft nftables

@@ -74,22 +74,26 @@ var streams = map[string]*grpc.StreamDesc{
 	"/etcdserverpb.Maintenance/Snapshot": {ServerStreams: true},
 }
 
-// Call sends a request to the method that takes it; of a stream it gives the first answer.
-func Call(ctx context.Context, c *grpc.ClientConn, q proto.Message) (proto.Message, error) {
+// Method returns the name of the gRPC method that takes a request, an empty response, and whether the method streams.
+func Method(q proto.Message) (name string, response proto.Message, streaming bool) {
 	for _, m := range methods {
-		if reflect.TypeOf(m.request) != reflect.TypeOf(q) {
-			continue
+		if reflect.TypeOf(m.request) == reflect.TypeOf(q) {
+			return m.name, reflect.New(reflect.TypeOf(m.answer).Elem()).Interface().(proto.Message), streams[m.name] != nil
 		}
-		answer := reflect.New(reflect.TypeOf(m.answer).Elem()).Interface().(proto.Message)
-		if desc := streams[m.name]; desc != nil {
-			return first(ctx, c, desc, m.name, q, answer)
-		}
-		if err := c.Invoke(ctx, m.name, q, answer); err != nil {
-			return nil, err
-		}
-		return answer, nil
 	}
 	panic(fmt.Sprintf("no method takes a %T", q))
+}
+
+// Call sends a request to the method that takes it; of a stream it gives the first answer.
+func Call(ctx context.Context, c *grpc.ClientConn, q proto.Message) (proto.Message, error) {
+	name, answer, streaming := Method(q)
+	if streaming {
+		return first(ctx, c, streams[name], name, q, answer)
+	}
+	if err := c.Invoke(ctx, name, q, answer); err != nil {
+		return nil, err
+	}
+	return answer, nil
 }
 
 // first gives the first answer of a stream and ends it.

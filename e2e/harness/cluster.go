@@ -20,8 +20,6 @@ type Opts struct {
 	// one-member clusters get the same IDs.
 	AdvPeer, AdvClient string
 	Token              string
-	// Net, when set, stands between the members.
-	Net *Net
 }
 
 var serial int
@@ -66,10 +64,6 @@ func Cluster(o Opts) []*Node {
 		if o.AdvPeer != "" {
 			adv = o.AdvPeer
 		}
-		if o.Net != nil {
-			n.Adv = "http://" + o.Net.Front(name, strings.TrimPrefix(n.Peer, "http://"))
-			adv = n.Adv
-		}
 		ic = append(ic, name+"="+adv)
 		nodes = append(nodes, n)
 	}
@@ -77,9 +71,6 @@ func Cluster(o Opts) []*Node {
 		advP, advC := n.Peer, cs+"://"+n.Addr
 		if o.AdvPeer != "" {
 			advP = o.AdvPeer
-		}
-		if n.Adv != "" {
-			advP = n.Adv
 		}
 		if o.AdvClient != "" {
 			advC = o.AdvClient

@@ -52,12 +52,17 @@ func RunTool(bin string, args ...string) ([]byte, error) {
 
 // SaveSnapshot saves one, which has to be whole pages and a digest, as announced.
 func (n *Node) SaveSnapshot(file string) (bytes uint64, err error) {
+	return n.SaveSnapshotWith(context.Background(), file)
+}
+
+// SaveSnapshotWith is SaveSnapshot with a context, which may carry a token.
+func (n *Node) SaveSnapshotWith(ctx context.Context, file string) (bytes uint64, err error) {
 	f, err := os.Create(file)
 	if err != nil {
 		return 0, err
 	}
 	defer f.Close()
-	ctx, c := Ctx(5 * time.Minute)
+	ctx, c := context.WithTimeout(ctx, 5*time.Minute)
 	defer c()
 	s, err := n.Maint().Snapshot(ctx, &pb.SnapshotRequest{})
 	if err != nil {

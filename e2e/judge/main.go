@@ -20,13 +20,10 @@ import (
 	"rusd/e2e/judge/differential/watch"
 	"rusd/e2e/judge/faults/badinput"
 	"rusd/e2e/judge/faults/binaryswap"
-	"rusd/e2e/judge/faults/chaos"
 	"rusd/e2e/judge/faults/filedamage"
 	"rusd/e2e/judge/faults/kill"
 	"rusd/e2e/judge/faults/powercut"
-	"rusd/e2e/judge/faults/randomops"
 	"rusd/e2e/judge/faults/storerepair"
-	"rusd/e2e/judge/faults/versus"
 	"rusd/e2e/judge/load/fairness"
 	"rusd/e2e/judge/load/k8sload"
 	"rusd/e2e/judge/load/leases"
@@ -49,6 +46,7 @@ import (
 	"rusd/e2e/judge/operations/takeover"
 	"rusd/e2e/judge/operations/top"
 	"rusd/e2e/judge/operations/upgrade"
+	"rusd/e2e/robustness"
 	"rusd/e2e/step"
 )
 
@@ -58,7 +56,7 @@ var commands = []harness.Command{
 	permissions.Command,
 	badinput.Command,
 	catchup.Command,
-	chaos.Command,
+	robustness.Chaos,
 	upgradecheck.Command,
 	manyclients.Command,
 	filedamage.Command,
@@ -89,14 +87,14 @@ var commands = []harness.Command{
 	ports.Command,
 	powercut.Command,
 	pprof.Command,
-	randomops.Command,
+	robustness.RandomOps,
 	fairness.Command,
 	snapshot.Command,
 	soak.Command,
 	top.Command,
 	upgrade.Command,
 	v2api.Command,
-	versus.Command,
+	robustness.Versus,
 	watch.Command,
 	watchload.Command,
 }

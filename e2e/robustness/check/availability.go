@@ -1,0 +1,175 @@
+package check
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"rusd/e2e/robustness/history"
+)
+
+// Metric names a figure of a run.
+type Metric string
+
+// These measure availability, and less is better.
+const (
+	FailedCalls      Metric = "Failed calls"
+	WriteGap         Metric = "Longest gap between writes, s"
+	WatchSilence     Metric = "Longest silence of a watch, s"
+	CancelledWatches Metric = "Cancelled watches"
+	LostSessions     Metric = "Lost sessions"
+	OrphanedLockKeys Metric = "Keys left by a failed Lock"
+	LateLeases       Metric = "Leases that ended late"
+	StaleBackups     Metric = "Stale backups"
+	FailedBackups    Metric = "Failed backups"
+)
+
+// These show how much the checkers had to go on.
+const (
+	allCalls       Metric = "Calls"
+	allEvents      Metric = "Events watched"
+	AllLeases      Metric = "Leases abandoned"
+	allLocks       Metric = "Locks acquired"
+	allBackups     Metric = "Backups"
+	objectCalls    Metric = "Calls to leases, users and roles"
+	exemptReads    Metric = "Lease reads exempt around elections"
+	undecided      Metric = "Keys and objects whose check timed out"
+	CopiesServed   Metric = "Copies served"
+	CopiesUnusable Metric = "Copies that neither server could use"
+)
+
+var (
+	Availability = []Metric{FailedCalls, WriteGap, WatchSilence, CancelledWatches, LostSessions, OrphanedLockKeys, LateLeases, StaleBackups, FailedBackups}
+	Volume       = []Metric{allCalls, allEvents, AllLeases, allLocks, allBackups, objectCalls, exemptReads, undecided, CopiesServed, CopiesUnusable}
+)
+
+// IsDuration reports whether the metric is a maximum in seconds, and not a sum.
+func (m Metric) IsDuration() bool { return m == WriteGap || m == WatchSilence }
+
+// AnyClient stands for all kinds of client together.
+const AnyClient = "all"
+
+// Counts are the figures of each kind of client, and of AnyClient.
+type Counts map[string]map[Metric]float64
+
+func (c Counts) put(client string, metric Metric, value float64) {
+	if c[client] == nil {
+		c[client] = map[Metric]float64{}
+	}
+	if metric.IsDuration() {
+		c[client][metric] = max(c[client][metric], value)
+	} else {
+		c[client][metric] += value
+	}
+}
+
+// Add adds to a figure of one kind of client, and of AnyClient.
+func (c Counts) Add(client string, metric Metric, value float64) {
+	if c.put(client, metric, value); client != AnyClient {
+		c.put(AnyClient, metric, value)
+	}
+}
+
+// Merge adds the figures of another round or run.
+func (c Counts) Merge(other Counts) {
+	for client, figures := range other {
+		for metric, value := range figures {
+			c.put(client, metric, value)
+		}
+	}
+}
+
+func (c *checker) countIf(condition bool, client string, metric Metric) {
+	if condition {
+		c.counts.Add(client, metric, 1)
+	}
+}
+
+func (c *checker) measure() {
+	for client, results := range c.Calls {
+		for failure, times := range results {
+			if c.counts.Add(client, allCalls, float64(times)); failure != "" {
+				c.counts.Add(client, FailedCalls, float64(times))
+			}
+		}
+		for _, gap := range c.writeGaps(client) {
+			c.counts.Add(client, WriteGap, (gap.until - gap.from).Seconds())
+		}
+	}
+	c.measureWatches()
+	c.measureLeases()
+	for _, b := range c.Backups {
+		c.countIf(!b.Failed, history.AllEndpoints, allBackups)
+		c.countIf(b.Failed, history.AllEndpoints, FailedBackups)
+		c.countIf(c.isStale(b), history.AllEndpoints, StaleBackups)
+	}
+}
+
+type period struct{ from, until history.Instant }
+
+// writeGaps returns the times between the responses to a client's writes, from the first fault to the end of the load.
+func (c *checker) writeGaps(client string) (gaps []period) {
+	times := []history.Instant{c.FaultsBegan, c.LoadEnded}
+	for _, op := range c.Ops {
+		isWrite := op.Kind != history.Get && op.Kind != history.SerializableGet
+		if isWrite && op.Revision != 0 && (client == op.Client || client == AnyClient) && op.Returned > c.FaultsBegan {
+			times = append(times, op.Returned)
+		}
+	}
+	slices.Sort(times)
+	for i := 1; i < len(times); i++ {
+		gaps = append(gaps, period{times[i-1], times[i]})
+	}
+	return gaps
+}
+
+// measureWatches finds the longest time for which a watcher lacked the event of an acknowledged write. Outages, which have
+// their own figure, are left out: clientv3 logs in before it resumes a watch, and that needs a quorum.
+func (c *checker) measureWatches() {
+	const shortestOutage = 2 * time.Second
+	outages := slices.DeleteFunc(c.writeGaps(AnyClient), func(gap period) bool { return gap.until-gap.from <= shortestOutage })
+	for _, w := range c.Watches {
+		if w.Client == "" {
+			continue
+		}
+		c.counts.Add(w.Client, allEvents, float64(len(w.Events)))
+		c.counts.Add(w.Client, CancelledWatches, float64(w.Cancellations))
+		received := map[int64]history.Instant{}
+		for i, at := range w.Received {
+			received[w.Events[i].Revision] = at
+		}
+		for _, op := range c.Ops {
+			if op.Changed && op.Revision > w.After && (w.CompactedAt == 0 || op.Revision <= w.Through) {
+				at := cmp.Or(received[op.Revision], c.LoadEnded)
+				silence := at - op.Returned
+				for _, outage := range outages {
+					silence -= max(0, min(outage.until, at)-max(outage.from, op.Returned))
+				}
+				c.counts.Add(w.Client, WatchSilence, silence.Seconds())
+			}
+		}
+	}
+}
+
+func (c *checker) measureLeases() {
+	// Servers look for expired leases twice a second, and the revocation takes a commit.
+	overrunLimit := time.Second + c.ElectionTimeout
+	deletions, versions := c.Deletions(), versionsOf(c.log)
+	for id, lease := range c.Leases {
+		ended := cmp.Or(deletions[history.LeaseKey(c.Prefix, id)], c.LoadEnded)
+		c.countIf(lease.LostBy != "", lease.LostBy, LostSessions)
+		c.countIf(lease.Abandoned && lease.HasKey, history.AllEndpoints, AllLeases)
+		c.countIf(lease.Abandoned && lease.HasKey && ended > lease.LastUsed+lease.TTL+overrunLimit, history.AllEndpoints, LateLeases)
+	}
+	for _, attempt := range c.Locks {
+		c.countIf(attempt.Acquired != 0, attempt.Client, allLocks)
+		// The client has abandoned the lease. A key that stays as long would have held the lock for a client that goes on.
+		lastRevision := c.logEnd
+		if events := versions[history.LeaseKey(c.Prefix, attempt.Lease)]; len(events) > 1 {
+			lastRevision = events[len(events)-1].Revision - 1
+		}
+		key := fmt.Sprintf("%s/%x", history.LockName(c.Prefix), attempt.Lease)
+		c.countIf(attempt.Failed && versions.at(key, lastRevision).ModRevision != 0, attempt.Client, OrphanedLockKeys)
+	}
+}

@@ -1,0 +1,81 @@
+package robustness
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"rusd/e2e/robustness/check"
+	"rusd/e2e/robustness/clients"
+	"rusd/e2e/robustness/history"
+)
+
+// cell returns a figure of rusd, after that of etcd if there is one.
+func (r run) cell(f figure) string {
+	format := "%.0f"
+	if f.metric.IsDuration() {
+		format = "%.1f"
+	}
+	if r.etcd == nil {
+		return fmt.Sprintf(format, r.rusd.Counts[f.client][f.metric])
+	}
+	return fmt.Sprintf(format+" / "+format, r.etcd.Counts[f.client][f.metric], r.rusd.Counts[f.client][f.metric])
+}
+
+func (r run) isZero(f figure) bool {
+	return r.rusd.Counts[f.client][f.metric] == 0 && (r.etcd == nil || r.etcd.Counts[f.client][f.metric] == 0)
+}
+
+// table returns the figures that are not zero, in Markdown, with a column for each kind of client.
+func (r run) table() (text string) {
+	columns := append(slices.DeleteFunc(clients.KindNames(), func(name string) bool { return r.rusd.Counts[name] == nil }), check.AnyClient)
+	metrics, title := slices.Concat(check.Volume, check.Availability), "rusd"
+	for _, property := range history.Properties {
+		metrics = append(metrics, check.Metric(property))
+	}
+	if r.etcd != nil {
+		title = "etcd / rusd"
+	}
+	text = fmt.Sprintf("| %s | %s |\n|---|%s\n", title, strings.Join(columns, " | "), strings.Repeat("--:|", len(columns)))
+	for _, metric := range slices.DeleteFunc(metrics, func(m check.Metric) bool { return r.isZero(figure{check.AnyClient, m}) }) {
+		text += "| " + string(metric) + " |"
+		for _, client := range columns {
+			if f := (figure{client, metric}); !r.isZero(f) {
+				text += " " + r.cell(f)
+			}
+			text += " |"
+		}
+		text += "\n"
+	}
+	return text
+}
+
+// remarks returns a server's wrong results, and the most frequent error of each kind of client.
+func (o outcome) remarks(server string) (text string) {
+	for property, detail := range o.Violations {
+		text += fmt.Sprintf("%s: %s: %.300s\n", server, property, detail)
+	}
+	for _, client := range clients.KindNames() {
+		mostFrequent, most := "", 0
+		for failure, times := range o.Calls[client] {
+			if failure != "" && times > most {
+				mostFrequent, most = failure, times
+			}
+		}
+		if most > 0 {
+			text += fmt.Sprintf("%s, %s: %d times %s\n", server, client, most, mostFrequent)
+		}
+	}
+	return text
+}
+
+func (r run) String() string {
+	text := r.table() + r.rusd.remarks("rusd")
+	if r.etcd != nil {
+		text += r.etcd.remarks("etcd")
+	}
+	if r.isVoid() {
+		text += "void: " + r.whyVoid() + "\n"
+	}
+	return text
+}

@@ -1,0 +1,120 @@
+package robustness
+
+import (
+	"cmp"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"rusd/e2e/robustness/check"
+	"rusd/e2e/robustness/cluster"
+	"rusd/e2e/robustness/faults"
+	"rusd/e2e/robustness/history"
+	"rusd/e2e/step"
+)
+
+func violating(property history.Property, played int) outcome {
+	return outcome{Violations: map[history.Property]string{property: "detail"}, Played: played}
+}
+
+func TestVerdict(t *testing.T) {
+	with := func(client string, metric check.Metric, etcd, rusd float64) run {
+		return run{outcome{Counts: check.Counts{client: {metric: rusd}}}, &outcome{Counts: check.Counts{client: {metric: etcd}}}}
+	}
+	even, manyFailed := with("json", check.FailedCalls, 100, 130), with("json", check.FailedCalls, 2, 60)
+	longGap, oneMoreSession := with("json", check.WriteGap, 1, 5), with("proxy", check.LostSessions, 2, 3)
+	noBackups, pinned := with("clientv3", check.FailedBackups, 0, 12), with("one-endpoint", check.FailedCalls, 2, 60)
+	aborted, overloaded := run{manyFailed.rusd, &outcome{Aborted: "no port"}}, &outcome{SchedulingDelay: overloadDelay}
+	lost, stuck := violating(history.LostWrite, 0), violating(history.Unavailable, 0)
+	const passes, repeats = "passes", "repeats"
+	for _, test := range []struct {
+		name, scenario, want string
+		runs                 []run
+	}{
+		{"similar figures", "", passes, []run{even}},
+		{"no comparison", "", passes, []run{{rusd: manyFailed.rusd}}},
+		{"etcd's wrong result", "", passes, []run{{etcd: &lost}}},
+		{"wrong result in a repeat, under overload", "", "Lost writes", []run{longGap, {lost, overloaded}}},
+		{"worse twice", "", repeats, []run{manyFailed, manyFailed}},
+		{"worse three times", "", "Failed calls, of json: etcd / rusd, 2 / 60, 2 / 60, 2 / 60", []run{manyFailed, manyFailed, manyFailed}},
+		{"one more session lost", "", "Lost sessions, of proxy", []run{oneMoreSession, oneMoreSession, oneMoreSession}},
+		{"lock keys where etcd leaves none", "", repeats, []run{with("json", check.OrphanedLockKeys, 0, 1)}},
+		{"worse, then not", "", passes, []run{manyFailed, manyFailed, even}},
+		{"worse in different figures", "", passes, []run{manyFailed, longGap}},
+		{"gap within a long election timeout", "election-timeout=3s", passes, []run{longGap}},
+		{"quorum needs deleted files", "delete-wal m1; absence m2", passes, []run{manyFailed}},
+		{"client needs deleted files", "delete-wal m1", passes, []run{pinned}},
+		{"nobody needs deleted files", "delete-wal m1", repeats, []run{manyFailed}},
+		{"backups of the only, corrupt store", "members=1; flip-database-bit", passes, []run{noBackups}},
+		{"backups beside a corrupt store", "flip-database-bit", repeats, []run{noBackups}},
+		{"aborted runs confirm nothing", "", repeats, []run{aborted, manyFailed, manyFailed}},
+		{"always aborted", "", "No verdict: etcd: no port", []run{aborted, aborted, aborted}},
+		{"aborted without a comparison", "", "No verdict", []run{{rusd: *aborted.etcd}}},
+		{"failure to recover", "", "Failures to recover", []run{{stuck, even.etcd}}},
+		{"failure to recover under overload", "", repeats, []run{{stuck, overloaded}}},
+	} {
+		failures, needsRun := verdict(step.Get(versusSyntax.Parse(test.scenario)), test.runs)
+		if needsRun {
+			failures = append(failures, repeats)
+		}
+		if got := cmp.Or(strings.Join(failures, "\n"), passes); !strings.HasPrefix(got, test.want) || len(failures) > 1 {
+			t.Errorf("%s: want %q, got %q", test.name, test.want, got)
+		}
+	}
+}
+
+func TestPresetsReadTheReplayTextsOfEarlierReleases(t *testing.T) {
+	s := step.Get(versusSyntax.Parse("members=5 election-timeout=3s auth=true; hang-fsync; pause m2 after=4s;"))
+	if m := s.Model(); m.Count(cluster.IsVoter) != 5 || !m.Auth || !m.PeerTLS || s.FaultTime() != 2*19*time.Second {
+		t.Errorf("%v: %+v", s, m)
+	}
+	if s := step.Get(randomOpsSyntax.Parse("cluster servers=rusd,rusd,etcd; roll-back m1")); s[1].IsTimed() {
+		t.Errorf("%v: want the action", s)
+	}
+	for _, failpoints := range []bool{false, true} {
+		for _, fault := range chaosFaults {
+			if s := chaosSyntax.Rounds(1, "members=3", chaosMix(fault.name, failpoints), 1, time.Second); len(s) < 2 {
+				t.Errorf("--faults %s gives %v", fault.name, s)
+			}
+		}
+	}
+}
+
+// failsAtSwapAfterPromotion stands for a server with a bug that takes three steps and one option. It has another, in
+// compactions right after the start, that the shrinker must not drift to.
+func failsAtSwapAfterPromotion(s faults.Scenario) outcome {
+	if len(s) > 1 && strings.HasPrefix(s[1].String(), "compact") {
+		return violating(history.Crash, 2)
+	}
+	if failing := regexp.MustCompile(`^.*promote.*swap m\d stop=kill`).FindString(s.String()); failing != "" {
+		return violating(history.WrongMembership, 1+strings.Count(failing, ";"))
+	}
+	return outcome{Played: len(s)}
+}
+
+func TestShrinkFindsTheShortestScenarioBeforeItsDeadline(t *testing.T) {
+	failing := step.Get(randomOpsSyntax.Parse("cluster servers=rusd,rusd,rusd version=3.6; bulk-write; compact m2; add m4 server=etcd; " +
+		"crash-all; copy m2; promote m4; fill m3; swap m1 stop=kill catch-up=5; free m3; restart m2"))
+	for limit, want := range map[time.Duration]string{time.Hour: "cluster; add m4; promote m4; swap m1 stop=kill", 0: failing[:9].String()} {
+		for _, jobs := range []int{1, 4} {
+			s := &shrinker{play: failsAtSwapAfterPromotion, jobs: jobs, deadline: time.Now().Add(limit)}
+			if shortest, _ := s.shrink(failing, failsAtSwapAfterPromotion(failing)); shortest.String() != want {
+				t.Errorf("%d jobs: got %q, want %q", jobs, shortest, want)
+			}
+		}
+	}
+}
+
+func TestTimelineShowsEachSpanOfBothServers(t *testing.T) {
+	var page strings.Builder
+	spans := func(label string) []history.Span {
+		return []history.Span{{Lane: "leader", Label: label, From: time.Second, Until: 3 * time.Second}}
+	}
+	step.Must(writeTimeline(&page, "the command", nil, []run{{outcome{Spans: spans("<m1>")}, &outcome{Spans: spans("m2")}}}))
+	for _, want := range []string{"the command", "&lt;m1&gt;</span>", "m2</span>", "left: 30px; width: 60px"} {
+		if !strings.Contains(page.String(), want) {
+			t.Errorf("no %q in\n%s", want, &page)
+		}
+	}
+}

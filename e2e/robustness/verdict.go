@@ -1,0 +1,144 @@
+package robustness
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"rusd/e2e/robustness/check"
+	"rusd/e2e/robustness/clients"
+	"rusd/e2e/robustness/cluster"
+	"rusd/e2e/robustness/faults"
+	"rusd/e2e/robustness/history"
+)
+
+const (
+	// runsToConfirm is the number of runs in a row in which rusd must be clearly worse in the same figure. A busy machine
+	// and Raft's random timeouts can make either server lose one run.
+	runsToConfirm = 3
+	// toleratedRatio is the factor by which rusd's figure may exceed etcd's, before the margin is added.
+	toleratedRatio = 1.5
+	// overloadDelay is the scheduling delay from which a run measures the machine and not the servers. A commit takes
+	// dozens of wakeups, so Raft's timeouts then expire without any fault.
+	overloadDelay = 10 * time.Millisecond
+)
+
+// run is one scenario, played on the cluster under test, and perhaps at the same time on one of etcd.
+type run struct {
+	rusd outcome
+	etcd *outcome
+}
+
+// figure is one metric of one kind of client.
+type figure struct {
+	client string
+	metric check.Metric
+}
+
+// limit returns the highest value of a figure that is not clearly worse than etcd's.
+func (r run) limit(f figure, s faults.Scenario) float64 {
+	etcd := r.etcd.Counts[f.client][f.metric]
+	// An election begins at a random time, within a span of one election timeout. The second is for a busy machine.
+	electionJitter := s.Model().ElectionTimeout + time.Second
+	var margin float64
+	switch f.metric {
+	case check.LostSessions:
+		return etcd
+	case check.OrphanedLockKeys:
+		// Where a fault makes etcd leave keys too, their number only says how many calls happened to wait.
+		if r.etcd.Counts[check.AnyClient][f.metric] > 0 {
+			return math.Inf(1)
+		}
+	case check.WriteGap, check.WatchSilence:
+		margin = electionJitter.Seconds()
+	case check.FailedCalls:
+		// The calls of one second, which may be in flight when a member fails.
+		margin = float64(max(1, s.Load().Callers)) / s.Load().Pause.Seconds()
+	case check.LateLeases:
+		// A cluster that is down grants no leases, so it is their shares that are compared.
+		etcd *= max(1, r.rusd.Counts[f.client][check.AllLeases]/max(1, r.etcd.Counts[f.client][check.AllLeases]))
+		margin = float64(electionJitter / clients.LeaseInterval)
+	case check.StaleBackups, check.FailedBackups:
+		margin = float64(electionJitter / clients.BackupInterval)
+	}
+	return toleratedRatio*etcd + margin
+}
+
+// isComparable reports whether rusd is meant to match etcd in a figure. It is not where etcd stays available by giving
+// wrong results.
+func isComparable(f figure, s faults.Scenario) bool {
+	switch {
+	case s.Has(faults.DeletesFiles):
+		// etcd goes on acknowledging writes into deleted files, where rusd exits and so ends the calls that wait there.
+		return s.SparesQuorum() && !clients.KindNamed(f.client).Pinned && f.metric != check.OrphanedLockKeys
+	case s.Has(faults.CorruptsFiles) && s.Model().Count(cluster.IsMember) == 1:
+		// etcd puts the corrupt page into its backups.
+		return f.metric != check.FailedBackups
+	}
+	return true
+}
+
+// worse returns the figures in which rusd is clearly worse than etcd.
+func (r run) worse(s faults.Scenario) (worse []figure) {
+	for _, client := range clients.KindNames() {
+		for _, metric := range check.Availability {
+			if f := (figure{client, metric}); isComparable(f, s) && r.rusd.Counts[client][metric] > r.limit(f, s) {
+				worse = append(worse, f)
+			}
+		}
+	}
+	return worse
+}
+
+// whyVoid returns why the run says nothing about availability, or "".
+func (r run) whyVoid() string {
+	if r.etcd == nil || r.rusd.Aborted != "" {
+		return r.rusd.Aborted
+	} else if r.etcd.Aborted != "" {
+		return "etcd: " + r.etcd.Aborted
+	} else if r.etcd.Played < r.rusd.Played {
+		return "etcd: " + r.etcd.Violations[r.etcd.violated()]
+	} else if delay := max(r.etcd.SchedulingDelay, r.rusd.SchedulingDelay); delay >= overloadDelay {
+		return fmt.Sprintf("the machine is overloaded, with timers %v late on average; lower --jobs", delay.Round(time.Millisecond))
+	}
+	return ""
+}
+
+func (r run) isVoid() bool { return r.whyVoid() != "" }
+
+// verdict returns the reasons why rusd fails a scenario, given its runs so far, or that it takes another run to tell.
+// One wrong result is enough. A void comparison is repeated, and runsToConfirm of them fail the scenario.
+func verdict(s faults.Scenario, runs []run) (failures []string, needsRun bool) {
+	last := runs[len(runs)-1]
+	for _, property := range history.Properties {
+		isTimeout := property == history.Unavailable || property == history.FailedAction
+		if detail := last.rusd.Violations[property]; detail != "" && !(isTimeout && last.isVoid()) {
+			failures = append(failures, fmt.Sprintf("%s: %s", property, detail))
+		}
+	}
+	complete := slices.DeleteFunc(slices.Clone(runs), run.isVoid)
+	if last.isVoid() && (last.etcd == nil || len(runs)-len(complete) >= runsToConfirm) {
+		failures = append(failures, "No verdict: "+last.whyVoid())
+	}
+	if len(failures) > 0 || last.etcd == nil {
+		return failures, false
+	} else if len(complete) == 0 {
+		return nil, true
+	}
+	suspects := complete[0].worse(s)
+	for _, r := range complete[1:] {
+		suspects = slices.DeleteFunc(suspects, func(f figure) bool { return !slices.Contains(r.worse(s), f) })
+	}
+	if len(complete) < runsToConfirm {
+		return nil, len(suspects) > 0
+	}
+	for _, f := range suspects {
+		failure := fmt.Sprintf("%s, of %s: etcd / rusd", f.metric, f.client)
+		for _, r := range complete {
+			failure += ", " + r.cell(f)
+		}
+		failures = append(failures, failure)
+	}
+	return failures, false
+}
