@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"rusd/e2e/step"
 )
@@ -55,6 +56,11 @@ func benchmarkCheck(name, options string) check {
   --binary "$PROGRAM" --commit "${COMMIT:0:10}" --build "make packages"`, options, name)}
 }
 
+// e2eCheck runs commands of e2e/judge with their default flags.
+func e2eCheck(name string, commands ...string) check {
+	return check{name: name, script: "make e2e-run NAME=" + strings.Join(commands, "\nmake e2e-run NAME=")}
+}
+
 // checks are in the order in which they run. The scripts and make targets find $PROGRAM in $RUSD_BIN or $RUSD. Those that
 // need failpoints or the source build the same commit again.
 var checks = slices.Concat([]check{
@@ -66,14 +72,22 @@ var checks = slices.Concat([]check{
 }, suiteChecks("3.5"), suiteChecks("3.6"), suiteChecks("3.7"), []check{
 	{name: "short-tests", script: "scripts/setup.sh e2e-short"},
 	{name: "crashes", script: "make kill swap-test mixed"},
-	{name: "linearizability", script: "make chaos"},
+	{name: "linearizability", script: "scripts/setup.sh chaos"},
 	{name: "corrupt-stores", script: "env -u RUSD_BIN make e2e-run NAME=heal"},
 	{name: "simulation", script: "for first in 1 1000000 2000000 3000000 4000000; do make sim SEED=$first SEEDS=2000; done"},
 	{name: "fuzzing", script: "make fuzz SECONDS=60"},
-	{name: "versus-etcd", script: "scripts/setup.sh versus SEEDS=50"},
+	{name: "versus-etcd", script: "scripts/setup.sh versus SEEDS=200"},
 	{name: "random-operations", script: `scripts/setup.sh random-ops SEEDS=200 ARGS="--jobs 8"`},
 	{name: "power-cuts", script: "scripts/setup.sh power-cut"},
 	{name: "memory-limit", script: "make e2e-run NAME=memory"},
+	e2eCheck("damaged-files", "damage", "grown"),
+	e2eCheck("migrations", "import", "check", "upgrade"),
+	e2eCheck("membership", "join", "behind", "discovery", "authority"),
+	e2eCheck("backups", "snapshot", "offline", "history"),
+	e2eCheck("load", "crowd", "leases", "lease-writes", "shares", "watchload"),
+	e2eCheck("soak", "soak"),
+	e2eCheck("no-maintenance", "no-maintenance"),
+	{name: "incidents", script: "env -u RUSD_BIN make incidents"},
 	{name: "kubernetes", script: "make kubernetes kubernetes-storage"},
 	{name: "client-libraries", script: "scripts/setup.sh clients"},
 	{name: "deployments", script: "make deploy-test"},
