@@ -47,6 +47,14 @@ impl Leases {
         }
     }
 
+    /// LeaseKeeper of the leader of `term` crashes. As with a crash of the member, only renewals
+    /// that were acknowledged must last: the others may still wait to clear a lease's checkpoint.
+    pub fn keeper_crashed(&mut self, term: u64) {
+        for lease in self.leases.values_mut() {
+            lease.arrivals.remove(&term);
+        }
+    }
+
     /// The first time that an expiry by the leader of `term` is applied.
     pub fn expired_by(&self, id: i64, term: u64, now: u64) -> Check {
         let Some(lease) = self.leases.get(&id) else { return Ok(()) };
@@ -92,4 +100,17 @@ fn an_id_that_is_granted_again_may_expire_at_the_end_of_its_first_lease() {
     };
     assert!(expire_second_at(2_999_999).is_err());
     assert!(expire_second_at(3_000_000).is_ok());
+}
+
+#[test]
+fn only_acknowledged_renewals_must_outlast_a_crash_of_the_keeper() {
+    let mut leases = Leases::default();
+    leases.granted(1, 3, 0);
+    leases.renewed(1, 1_000_000);
+    leases.renewal_arrived(1, 5, 2_000_000);
+    leases.keeper_crashed(4);
+    assert!(leases.expired_by(1, 5, 4_000_000).is_err());
+    leases.keeper_crashed(5);
+    assert!(leases.expired_by(1, 5, 4_000_000).is_ok());
+    assert!(leases.revoked(1, 3_999_999, true).is_err());
 }

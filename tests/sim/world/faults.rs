@@ -84,6 +84,9 @@ impl World {
             7 => self.node(id).slow_disk ^= true,
             8 => {
                 self.say(|| format!("LeaseKeeper and WatchHub of {id} are restarted"));
+                if let Some(term) = self.process(id).and_then(|it| it.state().promoted_term()) {
+                    self.checks.leases.keeper_crashed(term);
+                }
                 self.with(id, Process::restart_derived_actors)?;
             }
             9 => {
