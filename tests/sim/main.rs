@@ -116,6 +116,12 @@ fn eprint(text: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }
 
+/// A slow leader's last peer is removed, and acknowledges a write that follows its removal.
+#[test]
+fn a_leader_that_is_left_alone_serves_no_stale_read() {
+    assert_eq!(world::run(4_000_609, None).violation, None);
+}
+
 #[test]
 fn a_seed_gives_the_same_trace_twice() {
     for seed in 1..=12 {

@@ -135,10 +135,13 @@ impl NodeState {
         (standing.is_leader && standing.term == promoted).then_some(promoted)
     }
 
-    /// Whether this member is a promoted leader and the only member. It publishes each write before
-    /// it responds, so a linearizable read then needs no read index.
+    /// Whether this member is a promoted leader and the only member, and has applied all that a
+    /// former peer may have acknowledged. It publishes each write before it responds, so a
+    /// linearizable read then needs no read index.
     pub fn leads_alone(&self) -> bool {
-        self.raft.standing().is_alone && self.promoted_term().is_some()
+        self.raft.standing().is_alone
+            && self.promoted_term().is_some()
+            && self.store.applied_index() >= self.raft.committed_with_peers()
     }
 
     /// `Unhealthy` while the store must not be read.
@@ -213,6 +216,21 @@ mod tests {
         assert!(!raft.leads_alone());
         standing(3, true, false);
         assert!(!raft.leads_alone());
+    }
+
+    #[test]
+    fn a_member_leads_alone_only_when_it_has_applied_what_its_last_peer_could() {
+        let Publishers { raft, store, .. } = Publishers::new(MemberId(1), ClusterId(2));
+        let leader = Standing { term: 3, is_leader: true, committed: 11, ..Standing::default() };
+        raft.publish_standing(leader);
+        store.publish_promoted(3);
+        // Entry 10 removes the peer, which has applied and acknowledged the write at 11 too.
+        store.publish_applied(10, 3);
+        raft.publish_standing(Standing { is_alone: true, ..leader });
+        assert!(!raft.leads_alone());
+        raft.publish_standing(Standing { is_alone: true, committed: 12, ..leader });
+        store.publish_applied(11, 3);
+        assert!(raft.leads_alone(), "nobody has acknowledged entry 12");
     }
 
     #[test]

@@ -16,6 +16,7 @@ pub struct PublishedRaft {
     /// Without the commit index, which would cost an allocation for each entry.
     standing: ArcSwap<Standing>,
     committed: AtomicU64,
+    committed_with_peers: AtomicU64,
     ticked_at: ArcSwap<Option<Instant>>,
     resumed_at: ArcSwap<Option<Instant>>,
     leader_changed_at: ArcSwap<Option<Instant>>,
@@ -29,6 +30,12 @@ impl PublishedRaft {
     pub fn standing(&self) -> Standing {
         let standing = **self.standing.load();
         Standing { committed: self.committed.load(Ordering::Acquire), ..standing }
+    }
+
+    /// The commit index when the last peer left, which may have applied that far. IMPORTANT: to be
+    /// read after the standing that says that the member is alone.
+    pub(super) fn committed_with_peers(&self) -> u64 {
+        self.committed_with_peers.load(Ordering::Acquire)
     }
 
     /// The time of the last tick.
@@ -60,11 +67,15 @@ impl PublishedRaft {
 impl Publisher<PublishedRaft> {
     pub fn publish_standing(&self, standing: Standing) {
         // First, so that a reader of the rest sees no older index.
-        self.raft.committed.store(standing.committed, Ordering::Release);
+        let committed = standing.committed;
+        self.raft.committed.store(committed, Ordering::Release);
         let (standing, before) =
             (Standing { committed: 0, ..standing }, **self.raft.standing.load());
         if standing == before {
             return;
+        }
+        if standing.is_alone && !before.is_alone {
+            self.raft.committed_with_peers.store(committed, Ordering::Release);
         }
         self.raft.standing.store(Arc::new(standing));
         if standing.leader.0 != 0 && standing.leader != before.leader {
