@@ -33,6 +33,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("actix_rt", &["src/actors/", "src/node/"]),
     ("object_store", &["crates/history/src/target/"]),
     ("fjall", &["crates/storage/src/engine/"]),
+    ("lsm_tree", &["crates/storage/src/engine/"]),
     (
         "tonic",
         &[

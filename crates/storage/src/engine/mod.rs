@@ -27,7 +27,7 @@ pub use view::{Rows, View};
 use arc_swap::ArcSwap;
 use bytes::{BufMut, Bytes, BytesMut};
 use fjall::{Database, Keyspace};
-use live_snapshots::Seen;
+use live_snapshots::{LiveSnapshots, TablesSnapshot};
 use memtable::{Memtable, RowKey};
 use parking_lot::{Condvar, Mutex, RwLock};
 use pin_limit::PinCounters;
@@ -126,7 +126,7 @@ struct Moment {
     /// Of these, what the file's next state is made without.
     leaving: Option<Arc<Memtable>>,
     /// The tables before that. What it sees stays on the disk.
-    tables: Arc<fjall::Snapshot>,
+    tables: Arc<TablesSnapshot>,
     /// Below all tables: it alone has the revisions that it covers.
     last_level: Option<Arc<LastLevel>>,
     /// What a batch gave as the size of the file when its newest state was begun; the highest
@@ -184,7 +184,7 @@ struct Inner {
     db: Database,
     revisions: Keyspace,
     state: Keyspace,
-    seen: Seen,
+    seen: LiveSnapshots,
     pins: PinCounters,
     /// Held to copy it, or to put another into its place; never across I/O or a caller's code.
     now: RwLock<Moment>,
@@ -275,10 +275,6 @@ impl Inner {
     }
 
     /// The keyspace of a bucket's rows.
-    fn keyspace(&self, bucket: u8) -> &Keyspace {
-        if bucket == Bucket::Key as u8 { &self.revisions } else { &self.state }
-    }
-
     /// Calls into fjall, which may panic over what it finds.
     fn guarded<T, E: std::fmt::Display>(
         &self,
@@ -317,13 +313,13 @@ impl Engine {
 
     fn start(dir: &Path, found: open::OnDisk, on_fatal: OnFatal) -> Result<Engine, EngineError> {
         let open::OnDisk { db, revisions, state, position, last_level, newest } = found;
-        let seen = Seen::default();
+        let seen = LiveSnapshots::default();
         let now = Moment {
             active: Arc::default(),
             sealed: None,
             removed: Arc::default(),
             leaving: None,
-            tables: seen.look(&db),
+            tables: seen.take(&db, [&revisions, &state], |tables| tables),
             last_level: None,
             size_then: u64::MAX,
             size_in_file: u64::MAX,

@@ -1,11 +1,11 @@
 //! The engine as of one moment, for whoever reads all of it at leisure.
 
 use super::last_level::{LastLevel, behind, own};
+use super::live_snapshots::TableRows;
 use super::{
     Engine, Inner, LeaseChanges, Memtable, Moment, RowKey, pin_limit, read_ahead, row_key,
 };
 use bytes::Bytes;
-use fjall::Readable;
 use rusd_bbolt::Cursor;
 use rusd_mvcc::backend::{BackendError, Bucket, PinMeter, RowReader};
 use std::ops::{Bound, ControlFlow};
@@ -111,8 +111,7 @@ impl View {
         let memtables = self.position_rows(bucket).into_iter();
         let memtables = memtables.chain([active.clone()]).chain(sealed.clone());
         let memtables = removed.chain(memtables.map(|table| source(table, &newer))).collect();
-        let tables =
-            (begin < end).then(|| tables.range(shared.keyspace(bucket), &begin[..]..&end[..]));
+        let tables = (begin < end).then(|| tables.range(bucket, begin..end));
         let below = last_level.map(|level| {
             let (from, rows, lends) = (Some(from.1), None, false);
             Below { level, from, rows, to, lends }
@@ -160,9 +159,8 @@ impl RowReader for View {
         {
             return last_level.get(key).inspect_err(|flaw| self.shared.note_flaw(flaw));
         }
-        let value = tables.get(self.shared.keyspace(bucket), &row_key(bucket, key)[..]);
-        let value = value.map_err(|error| self.shared.fatal("get", &error))?;
-        Ok(value.map(Bytes::from))
+        let value = tables.get(bucket, &row_key(bucket, key));
+        value.map_err(|error| self.shared.fatal("get", &error))
     }
 
     fn revisions(&self, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, BackendError> {
@@ -263,7 +261,7 @@ pub struct Rows {
     /// Newer ones first: what they have of a row hides what the others have.
     memtables: Vec<Source>,
     below: Option<Below>,
-    tables: Option<fjall::Iter>,
+    tables: Option<TableRows>,
     /// The next row of either, if it was looked at.
     next: Option<(Bytes, Bytes)>,
 }
@@ -289,8 +287,8 @@ impl Rows {
             self.below = None;
         }
         let Some(row) = self.tables.as_mut().and_then(Iterator::next) else { return Ok(()) };
-        let (key, value) = row.into_inner().map_err(|error| self.shared.fatal("scan", &error))?;
-        self.next = Some((Bytes::from(key).slice(1..), Bytes::from(value)));
+        let row = row.map_err(|error| self.shared.fatal("scan", &error))?;
+        self.next = Some((Bytes::from(row.key.user_key).slice(1..), Bytes::from(row.value)));
         Ok(())
     }
 }

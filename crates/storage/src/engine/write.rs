@@ -161,7 +161,7 @@ impl Inner {
             if self.work.wait_for(&mut desk, IDLE_LOOK_INTERVAL).timed_out() {
                 let done = self.db.compactions_completed();
                 if std::mem::replace(&mut merges, done) != done {
-                    self.show_tables(false);
+                    MutexGuard::unlocked(&mut desk, || self.show_tables(false));
                 }
                 // An error ends the engine, which the next round sees.
                 let _ = MutexGuard::unlocked(&mut desk, || self.forget_tables());
@@ -175,12 +175,11 @@ impl Inner {
 
     /// Lets readers see the tables as they are now; if `written`, what was on its way is in them.
     pub(super) fn show_tables(&self, written: bool) {
-        let (before, sealed) = {
+        let (before, sealed) = self.seen.take(&self.db, [&self.revisions, &self.state], |tables| {
             let mut now = self.now.write();
-            // IMPORTANT: looked at under the lock, or whoever is slow brings back older tables.
-            let before = std::mem::replace(&mut now.tables, self.seen.look(&self.db));
+            let before = std::mem::replace(&mut now.tables, tables);
             (before, if written { now.sealed.take() } else { None })
-        };
+        });
         // Perhaps the last to hold them: not under the lock.
         drop((before, sealed));
     }
@@ -260,8 +259,8 @@ impl Inner {
     /// fjall keeps its lists of tables until it merges some, which never happens to these.
     fn forget_tables(&self) -> Result<(), BackendError> {
         let tree = &self.revisions.tree;
-        let path = &tree.tree_config().path;
-        let forget = || tree.get_version_history_lock().maintenance(path, self.seen.oldest());
+        let (path, oldest) = (&tree.tree_config().path, self.seen.oldest());
+        let forget = || tree.get_version_history_lock().maintenance(path, oldest);
         self.guarded("forget", forget)
     }
 }

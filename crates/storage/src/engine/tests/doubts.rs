@@ -18,9 +18,32 @@ fn tables_are_never_exchanged_for_older_ones() {
             let row = (row_key(Bucket::Key as u8, &revision(index)), Some(Bytes::from("new")));
             ingest(&shared.revisions, &[row]).unwrap();
         }
+        scope.spawn(|| shared.show_tables(false));
         drop(now);
     });
     assert_eq!(engine.get(Bucket::Key, &last).unwrap(), Some("new".into()));
+}
+
+#[test]
+fn reads_do_not_wait_while_fjall_syncs_its_list_of_tables() {
+    let (_tmp, engine) = new_engine();
+    engine.submit(batch(1, history(1, 50)));
+    engine.flush().unwrap();
+    let read = || {
+        let view = engine.view().unwrap();
+        let rows = [Bucket::Key, Bucket::Meta].map(|bucket| view.rows(bucket).count());
+        (rows, view.get(Bucket::Key, &revision(1)).unwrap())
+    };
+    let (shared, expected) = (&*engine.shared, read());
+    assert!(expected.1.is_some());
+    let (done, results) = std::sync::mpsc::channel();
+    std::thread::scope(|scope| {
+        let _syncing = [&shared.revisions, &shared.state]
+            .map(|keyspace| fjall::AbstractTree::get_version_history_lock(&keyspace.tree));
+        scope.spawn(|| shared.show_tables(false));
+        scope.spawn(|| done.send(read()));
+        assert_eq!(results.recv_timeout(PATIENCE), Ok(expected));
+    });
 }
 
 /// Nobody writes any more what came between the last sync and the end.
