@@ -271,7 +271,7 @@ impl Lifecycle {
     fn rules_in(self, state: State) -> Rules {
         // A stale store is a trap while the others move on, and the way to rescue a cluster that
         // has no quorum.
-        let snapshot = self.quorum != Quorum::WithoutMember;
+        let snapshot = !self.others_are_a_quorum();
         let stale = |raft| Rules { raft, replicated: false, local: true, snapshot };
         let is_needed = matches!(self.quorum, Quorum::NeedsMember | Quorum::OnlyMember);
         match state {
@@ -285,6 +285,11 @@ impl Lifecycle {
             State::OutOfSpace => stale(RaftRole::Absent),
             State::Stopping | State::Starting | State::Serving => Rules::ALL,
         }
+    }
+
+    /// Whether the other voters can commit without this member.
+    pub fn others_are_a_quorum(self) -> bool {
+        self.quorum == Quorum::WithoutMember
     }
 
     /// Whether the member steers gRPC clients to the other members, since it cannot serve them.

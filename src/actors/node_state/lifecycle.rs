@@ -8,6 +8,7 @@ use rusd_base::error::{Error, Result};
 use rusd_cluster::lifecycle::{Availability, CallKind, Event, JOINING, Lifecycle, State};
 use rusd_obs::metrics::metrics;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
 /// See the module.
@@ -18,6 +19,8 @@ pub struct PublishedLifecycle {
     current: ArcSwap<Lifecycle>,
     /// Its receivers are the [`ShutdownGuard`]s.
     shutdown_guards: watch::Sender<()>,
+    /// Whether the member has been gone, and has not been seen to catch up since.
+    may_lag: AtomicBool,
 }
 
 /// Held by a call that has a last step to take when the member is [`State::Stopping`].
@@ -30,6 +33,7 @@ impl PublishedLifecycle {
             changes: watch::Sender::default(),
             current: ArcSwap::default(),
             shutdown_guards: watch::Sender::default(),
+            may_lag: AtomicBool::new(false),
         }
     }
 
@@ -48,6 +52,9 @@ impl PublishedLifecycle {
         change(current) != current
             && self.changes.send_if_modified(|lifecycle| {
                 let before = std::mem::replace(lifecycle, change(*lifecycle));
+                if before.availability() == Availability::Gone {
+                    self.may_lag.store(true, Ordering::SeqCst);
+                }
                 self.current.store(Arc::new(*lifecycle));
                 export(*lifecycle);
                 log_faults(before, *lifecycle);
@@ -74,6 +81,17 @@ impl PublishedLifecycle {
     /// Returns once the member is not slow: it serves, or is gone.
     pub(crate) async fn stall_ended(&self) {
         self.wait_for(|lifecycle| lifecycle.availability() != Availability::Slow).await;
+    }
+
+    /// Waits for `linearizable_read` if the member is back from being gone while the others have a
+    /// quorum. An etcd that has exited serves nothing after its restart until it has caught up.
+    pub(crate) async fn catch_up(&self, linearizable_read: impl Future<Output = Result<()>>) {
+        if self.may_lag.load(Ordering::SeqCst)
+            && self.get().others_are_a_quorum()
+            && linearizable_read.await.is_ok()
+        {
+            self.may_lag.store(false, Ordering::SeqCst);
+        }
     }
 
     /// Returns once the process begins to shut down. That waits briefly while the guard lives.

@@ -8,6 +8,7 @@ use hyper::body::Bytes;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rusd::pb::health::health_check_response::ServingStatus;
 use rusd::pb::health::{HealthCheckRequest, health_client::HealthClient};
+use rustix::process::Signal;
 use std::error::Error as _;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -165,4 +166,22 @@ async fn quiet_watch_is_moved_past_the_compaction_when_its_member_stops() {
     member.compact(revision).await;
     let (progress, ()) = tokio::join!(responses.message(), member.stop());
     assert_eq!(progress.unwrap().unwrap().header.unwrap().revision, revision);
+}
+
+#[tokio::test]
+async fn first_snapshot_after_a_full_disk_has_the_writes_that_the_member_missed() {
+    let all = cluster().await;
+    let [leader, other, full] = roles(&all).await.map(|index| &all[index]);
+    fill_disk(full).await;
+    leader.put("missed-key", "v").await.unwrap();
+    // The member cannot catch up before the call has arrived.
+    [leader, other].iter().for_each(|member| member.signal(Signal::STOP));
+    std::fs::remove_file(switch(full)).unwrap();
+    enters(full, "serving").await;
+    let resume = async {
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        [leader, other].iter().for_each(|member| member.signal(Signal::CONT));
+    };
+    let (file, ()) = tokio::join!(super::snapshot::snapshot(full), resume);
+    assert!(file.windows(10).any(|bytes| bytes == b"missed-key"));
 }
