@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use prost::Message as _;
 
@@ -13,10 +14,11 @@ use rusd_cluster::members::Member;
 use rusd_pb::etcdserverpb as rpc;
 use rusd_pb::leasepb;
 
-/// A lease call to the leader ends after this time; the caller tries again.
-const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same for a list of a lease's keys, which waits for the leader's disk.
-const LEASE_KEYS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest wait for the leader's response to a lease call. The caller's request timeout, or a
+/// change of leader, normally ends it before.
+const LEASE_TIMEOUT: Duration = Duration::from_secs(60);
+/// After this time without a response, a lease call also goes to the leader's next peer URL.
+const NEXT_URL_DELAY: Duration = Duration::from_secs(2);
 /// A promotion takes as long as a change of members; the caller's request timeout ends it before.
 const PROMOTE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -24,7 +26,7 @@ impl Pool {
     /// Renews a lease at the leader, whose peer URLs are given; its TTL.
     pub async fn renew(&self, leader_urls: &[String], id: i64) -> Result<i64> {
         let body = rpc::LeaseKeepAliveRequest { id }.encode_to_vec();
-        let answer = self.ask(leader_urls, "/leases", body, LEASE_TIMEOUT).await?;
+        let answer = self.ask(leader_urls, "/leases", body).await?;
         let answer = rpc::LeaseKeepAliveResponse::decode(answer).map_err(|_| Error::Timeout)?;
         Ok(answer.ttl)
     }
@@ -36,32 +38,33 @@ impl Pool {
         request: rpc::LeaseTimeToLiveRequest,
     ) -> Result<rpc::LeaseTimeToLiveResponse> {
         let body = leasepb::LeaseInternalRequest { lease_time_to_live_request: Some(request) };
-        let timeout = if request.keys { LEASE_KEYS_TIMEOUT } else { LEASE_TIMEOUT };
-        let answer =
-            self.ask(leader_urls, "/leases/internal", body.encode_to_vec(), timeout).await?;
+        let answer = self.ask(leader_urls, "/leases/internal", body.encode_to_vec()).await?;
         leasepb::LeaseInternalResponse::decode(answer)
             .ok()
             .and_then(|answer| answer.lease_time_to_live_response)
             .ok_or(Error::Timeout)
     }
 
-    async fn ask(
-        &self,
-        urls: &[String],
-        path: &str,
-        body: Vec<u8>,
-        timeout: Duration,
-    ) -> Result<Bytes> {
-        let body = Bytes::from(body);
-        for url in self.by_preference(urls) {
+    /// Returns the first response of any URL. A request stays open while the next URL is tried,
+    /// since a slow link cannot be told from a dead one.
+    async fn ask(&self, urls: &[String], path: &str, body: Vec<u8>) -> Result<Bytes> {
+        let (body, urls) = (Bytes::from(body), self.by_preference(urls));
+        let (mut untried, mut open) = (urls.iter(), FuturesUnordered::new());
+        let mut is_refused = false;
+        loop {
+            let url = untried.next();
             let kind = "application/protobuf";
-            match self.post(&url, path, kind, body.clone(), timeout).await {
-                Ok((status, body)) if status.is_success() => return Ok(body),
-                Ok((StatusCode::NOT_FOUND, _)) => return Err(Error::LeaseNotFound),
-                Ok(_) | Err(_) => {}
+            open.extend(url.map(|url| self.post(url, path, kind, body.clone(), LEASE_TIMEOUT)));
+            match tokio::time::timeout(NEXT_URL_DELAY, open.next()).await {
+                Ok(Some(Ok((status, body)))) if status.is_success() => return Ok(body),
+                Ok(Some(Ok((StatusCode::NOT_FOUND, _)))) => return Err(Error::LeaseNotFound),
+                Ok(Some(failed)) => is_refused |= failed.is_ok(),
+                Ok(None) => return Err(Error::Timeout),
+                // One URL works, so a retry there is better than waiting for the others.
+                Err(_) if is_refused && untried.len() == 0 => return Err(Error::Timeout),
+                Err(_) => url.into_iter().for_each(|url| self.mark_silent(url)),
             }
         }
-        Err(Error::Timeout)
     }
 
     /// Asks the leader to promote, on behalf of whom the token is of. `Timeout` if it could not be

@@ -15,7 +15,8 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::client::{ANSWER_BYTES_MAX, Connection, dial, read_all, request, timed_out};
+use super::client::{ANSWER_BYTES_MAX, Connection, read_all, request, timed_out};
+use super::peer_dialer::PeerDialer;
 use rusd_base::url::Url;
 use rusd_transport::tls::Connector;
 
@@ -27,6 +28,7 @@ const IDLE_TIME: Duration = Duration::from_secs(30);
 
 struct Address {
     turns: Semaphore,
+    dialer: PeerDialer,
     /// Whether the last request to it got a response.
     has_responded: AtomicBool,
     /// The one used last at the end.
@@ -55,7 +57,8 @@ impl Pool {
         // Members come and go, and nobody asks the old ones again.
         addresses.retain(|_, address| Arc::strong_count(address) > 1 || address.sweep());
         let (turns, idle) = (Semaphore::new(AT_ONCE_MAX), Mutex::default());
-        let address = Address { turns, has_responded: false.into(), idle };
+        let address =
+            Address { turns, dialer: PeerDialer::default(), has_responded: false.into(), idle };
         Arc::clone(addresses.entry(url).or_insert(Arc::new(address)))
     }
 
@@ -66,6 +69,11 @@ impl Pool {
         let works = |address: &Arc<Address>| address.has_responded.load(Ordering::Relaxed);
         urls.sort_by_cached_key(|url| !addresses.get(&url.to_string()).is_some_and(works));
         urls
+    }
+
+    /// Lets other URLs go first until this one responds.
+    pub(crate) fn mark_silent(&self, url: &Url) {
+        self.address(url).has_responded.store(false, Ordering::Relaxed);
     }
 
     /// Posts `body` to `path` and returns the whole answer; `wait` bounds each of turn, dial, head
@@ -122,12 +130,15 @@ impl Pool {
         let (answer, connection) = match kept {
             Some(kept) => kept,
             None => {
-                let mut connection = dial(&self.connector, url, wait).await?;
+                let mut connection = address.dialer.dial(&self.connector, url, wait).await?;
                 (ask(&mut connection, question()?, wait).await?, connection)
             }
         };
         let status = answer.status();
         let body = read_all(answer.into_body(), ANSWER_BYTES_MAX, wait).await?;
+        if status.is_success() {
+            address.dialer.confirm(url, Instant::now());
+        }
         address.keep(connection);
         Ok((status, body))
     }
@@ -186,12 +197,23 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_renewal_waits_for_a_slow_leader() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = tcp(listener.local_addr().unwrap()).to_string();
+        let slow = axum::Router::new().fallback(|| tokio::time::sleep(Duration::from_secs(3)));
+        let server = tokio::spawn(async { axum::serve(listener, slow).await });
+        assert_eq!(Pool::new(plain()).renew(&[url], 7).await, Ok(0));
+        server.abort();
+    }
+
+    #[tokio::test]
     async fn the_url_that_responded_last_is_tried_first() {
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let urls = [&silent, &listener].map(|it| tcp(it.local_addr().unwrap()));
         let server = tokio::spawn(async { axum::serve(listener, axum::Router::new()).await });
         let (pool, texts) = (Pool::new(plain()), urls.each_ref().map(ToString::to_string));
+        pool.address(&urls[0]).has_responded.store(true, Ordering::Relaxed);
         assert_eq!(pool.by_preference(&texts), urls);
         assert_eq!(pool.renew(&texts, 7).await, Err(rusd_base::error::Error::LeaseNotFound));
         assert_eq!(pool.by_preference(&texts), [urls[1].clone(), urls[0].clone()]);

@@ -23,6 +23,26 @@ impl LeaderClient {
         Some(state.store.members().get(leader)?.peer_urls.clone())
     }
 
+    /// Makes an idempotent call with the leader's URLs. `None` if it is to be repeated: it has not
+    /// reached a leader, or one was elected meanwhile, so the response may never come.
+    pub(super) async fn forward<T, F: Future<Output = Result<T>>>(
+        &self,
+        call: impl FnOnce(Vec<String>) -> F,
+    ) -> Option<Result<T>> {
+        let raft = &self.raft.state().raft;
+        let changes = raft.leader_changes();
+        let has_new_leader = || raft.leader_changes() != changes && raft.standing().leader.0 != 0;
+        let mut call = std::pin::pin!(call(self.urls()?));
+        loop {
+            match tokio::time::timeout(RETRY_PAUSE, &mut call).await {
+                Ok(Err(Error::NotLeader | Error::NoLeader | Error::Timeout)) => return None,
+                Ok(result) => return Some(result),
+                Err(_) if has_new_leader() => return None,
+                Err(_) => {}
+            }
+        }
+    }
+
     /// Repeats `attempt` until it has a result. After the request timeout the error is `NoLeader`
     /// if there is none, and otherwise `Timeout` (etcd v3.5.17 `v3_server.go` waitLeader).
     pub(super) async fn retry<T, F: Future<Output = Option<Result<T>>>>(

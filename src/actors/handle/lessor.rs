@@ -33,7 +33,7 @@ impl Lessor {
         let attempt = || async {
             match self.renew_here(id).await {
                 Err(Error::NotLeader) => {
-                    unless_lost(leader.pool.renew(&leader.urls()?, id.0).await)
+                    leader.forward(|urls| async move { leader.pool.renew(&urls, id.0).await }).await
                 }
                 result => Some(result),
             }
@@ -49,7 +49,10 @@ impl Lessor {
         let attempt = || async {
             match self.time_to_live_here(request).await {
                 Err(Error::NotLeader) => {
-                    unless_lost(leader.pool.time_to_live(&leader.urls()?, request).await)
+                    let pool = &leader.pool;
+                    leader
+                        .forward(|urls| async move { pool.time_to_live(&urls, request).await })
+                        .await
                 }
                 result => Some(result),
             }
@@ -133,10 +136,4 @@ impl Lessor {
         state.wait_applied(entry.index).await.map_err(|_| Error::NotLeader)?;
         require_leadership().map(|()| None)
     }
-}
-
-/// `None` if the call has not reached a leader, and is to be repeated.
-fn unless_lost<T>(result: Result<T>) -> Option<Result<T>> {
-    let is_lost = matches!(result, Err(Error::NotLeader | Error::NoLeader | Error::Timeout));
-    (!is_lost).then_some(result)
 }

@@ -177,3 +177,12 @@ async fn proxy_does_not_join_renewals_to_one_that_hangs() {
     proxy.until("at the paused member", async || !is_renewed().await).await;
     proxy.until("renewed", is_renewed).await;
 }
+
+#[tokio::test]
+async fn renewal_at_a_silent_leader_moves_to_its_successor() {
+    let all = cluster().await;
+    let [leader, _, follower] = roles(&all).await.map(|at| &all[at]);
+    follower.grant(1, LONG).await;
+    leader.signal(Signal::STOP);
+    assert_eq!(renew(follower, 1).await.unwrap(), LONG);
+}

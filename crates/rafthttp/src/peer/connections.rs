@@ -16,7 +16,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::super::client::{Connection, dial, timed_out};
+use super::super::client::{Connection, timed_out};
+use super::super::peer_dialer::PeerDialer;
 use super::super::{Config, PROBE_INTERVAL};
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::url::Url;
@@ -31,6 +32,7 @@ pub(super) struct Connections {
     idle: Mutex<Vec<(Url, Instant, Connection)>>,
     in_use: AtomicUsize,
     released: Notify,
+    dialer: PeerDialer,
 }
 
 /// A connection in use. Dropping it closes the connection.
@@ -67,7 +69,7 @@ impl Connections {
         if let Some(connection) = self.take_idle(url) {
             return Ok(connection);
         }
-        let error = match dial(&config.connector, url, config.dial_timeout).await {
+        let error = match self.dialer.dial(&config.connector, url, config.dial_timeout).await {
             Ok(connection) => return Ok(connection),
             Err(error) => error,
         };
@@ -96,7 +98,9 @@ impl Connections {
 impl Checkout<'_> {
     /// Keeps the connection for the next request. The response must have been read to its end.
     pub(super) fn keep(mut self) {
-        let kept = self.connection.take().map(|it| (self.url.clone(), SystemClock.now(), it));
+        let now = SystemClock.now();
+        self.pool.dialer.confirm(self.url, now);
+        let kept = self.connection.take().map(|it| (self.url.clone(), now, it));
         self.pool.idle.lock().extend(kept);
     }
 }

@@ -60,6 +60,10 @@ async fn run_on<T: Send + 'static>(
     }
 }
 
+fn timed_out(url: &Url) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, format!("dial {url}: i/o timeout"))
+}
+
 impl Connector {
     /// `alpn` is empty for peers, which speak HTTP/1.1 without negotiation.
     pub fn new(info: Arc<TlsInfo>, alpn: Vec<Vec<u8>>) -> Self {
@@ -102,22 +106,32 @@ impl Connector {
     /// The same within `wait`, if that is less. The lookup of the name does not count, or a slow
     /// name server would fail every dial.
     pub fn connect_within(&self, url: &Url, wait: Duration) -> Connecting {
-        let (this, url, wait) = (self.clone(), url.clone(), wait.min(CONNECT_TIMEOUT));
-        Box::pin(async move {
-            let timed_out =
-                |_| io::Error::new(io::ErrorKind::TimedOut, format!("dial {url}: i/o timeout"));
-            let mut to = Vec::new();
-            if !url.is_unix() {
-                let (host, port) = url.dialled();
-                let (host, runtime) = (host.to_string(), this.dial_runtime.as_ref());
-                let lookup = run_on(runtime, async move { addresses::find(&host, port).await });
-                to = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.map_err(timed_out)??;
-            }
-            let (runtime, target) = (this.dial_runtime.clone(), url.clone());
-            let owner = runtime.is_some().then(Handle::current);
-            let dial = run_on(runtime.as_ref(), async move { this.dial(&target, to, owner).await });
-            tokio::time::timeout(wait, dial).await.map_err(timed_out)?
-        })
+        let (this, url) = (self.clone(), url.clone());
+        Box::pin(async move { this.connect_to(&url, this.lookup(&url).await?, wait).await })
+    }
+
+    /// The addresses of the URL's host; none for a Unix socket.
+    pub async fn lookup(&self, url: &Url) -> io::Result<Vec<SocketAddr>> {
+        if url.is_unix() {
+            return Ok(Vec::new());
+        }
+        let (host, port) = url.dialled();
+        let (host, runtime) = (host.to_string(), self.dial_runtime.as_ref());
+        let lookup = run_on(runtime, async move { addresses::find(&host, port).await });
+        tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.map_err(|_| timed_out(url))?
+    }
+
+    /// As [`Connector::connect_within`], with the result of a [`Connector::lookup`].
+    pub async fn connect_to(
+        &self,
+        url: &Url,
+        to: Vec<SocketAddr>,
+        wait: Duration,
+    ) -> io::Result<Box<dyn Io>> {
+        let (this, target, runtime) = (self.clone(), url.clone(), self.dial_runtime.as_ref());
+        let owner = runtime.is_some().then(Handle::current);
+        let dial = run_on(runtime, async move { this.dial(&target, to, owner).await });
+        tokio::time::timeout(wait.min(CONNECT_TIMEOUT), dial).await.map_err(|_| timed_out(url))?
     }
 
     /// `owner` is the runtime that is to wait for the socket, if not the current one.
