@@ -43,9 +43,12 @@ const SEGMENT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a snapshot that did not fit keeps the disk counted as full. After that the leader may
 /// try again, since its store may have shrunk.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(60);
-/// How long a disk without its reserve does not count as full while surplus is being deleted. The
-/// WAL's preallocated space takes the writes meanwhile.
-const SURPLUS_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long a disk without its reserve does not count as full: an etcd outlasts such a moment, and
+/// surplus takes time to delete. The WAL's preallocated space takes the writes meanwhile.
+const GRACE_TIME: Duration = Duration::from_secs(2);
+/// The WAL that may be written in that time, unless surplus is being deleted. The rest is kept for
+/// the deletions and elections of a member that stays full.
+const GRACE_BYTES: u64 = 1024 * 1024;
 
 /// What DiskKeeper works with.
 #[derive(Clone)]
@@ -68,8 +71,10 @@ pub struct DiskKeeper {
     /// Bytes of a leader's snapshot that did not fit, and when.
     rejected_snapshot: Option<(u64, Instant)>,
     surplus: Option<Surplus>,
-    /// Since when the disk has had less than its reserve.
-    short_since: Option<Instant>,
+    /// Since when the disk has had less than its reserve, and the WAL's unused bytes then.
+    short_since: Option<(Instant, u64)>,
+    /// False while a member that has started on a full disk waits for space.
+    has_had_space: bool,
 }
 
 impl DiskKeeper {
@@ -80,6 +85,7 @@ impl DiskKeeper {
             rejected_snapshot: None,
             surplus: None,
             short_since: None,
+            has_had_space: false,
             deps,
         }
     }
@@ -142,10 +148,16 @@ impl DiskKeeper {
         }
         if wal_has_space && space::has_room(&self.deps.dir, snapshot_bytes, margins) {
             (self.rejected_snapshot, self.short_since) = (None, None);
+            self.has_had_space = true;
             return DiskState::HasSpace;
         }
-        let has_waited = now - *self.short_since.get_or_insert(now) >= SURPLUS_WAIT_MAX;
-        if is_freeing && !was_full && !has_waited { DiskState::HasSpace } else { DiskState::Full }
+        let wal_bytes = self.deps.spare.reserved_bytes();
+        let (since, wal_bytes_then) = *self.short_since.get_or_insert((now, wal_bytes));
+        let may_be_brief = self.has_had_space
+            && self.rejected_snapshot.is_none()
+            && wal_bytes_then.saturating_sub(wal_bytes) < GRACE_BYTES;
+        let has_grace = !was_full && now - since < GRACE_TIME && (is_freeing || may_be_brief);
+        if has_grace { DiskState::HasSpace } else { DiskState::Full }
     }
 
     fn publish(&mut self, now: Instant) {

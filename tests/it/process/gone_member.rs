@@ -2,7 +2,7 @@
 
 use super::daemon::{Member, grpc_proxy, roles, single};
 use super::lifecycle::{cluster_with, enters, health, serializable_txn, switch};
-use super::watch::watch;
+use super::watch::{read, watch};
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -184,4 +184,17 @@ async fn first_snapshot_after_a_full_disk_has_the_writes_that_the_member_missed(
     };
     let (file, ()) = tokio::join!(super::snapshot::snapshot(full), resume);
     assert!(file.windows(10).any(|bytes| bytes == b"missed-key"));
+}
+
+#[tokio::test]
+async fn disk_that_is_full_for_a_moment_ends_no_watch() {
+    let all = cluster().await;
+    let [leader, _, full] = roles(&all).await.map(|at| &all[at]);
+    let mut events = watch(full, 0).await;
+    std::fs::write(switch(full), "").unwrap();
+    full.logged("disk space is low").await;
+    std::fs::remove_file(switch(full)).unwrap();
+    let revision = leader.put("watched/k", "v").await.unwrap();
+    read(&mut events, revision, revision).await;
+    assert!(!full.log().contains("not serving clients"));
 }

@@ -53,7 +53,7 @@ impl Spare {
     }
 
     /// Bytes that the log can write without allocating.
-    fn reserved_bytes(&self) -> u64 {
+    pub fn reserved_bytes(&self) -> u64 {
         let next = if self.is_ready.load(Ordering::Relaxed) { self.bytes } else { 0 };
         self.bytes.saturating_sub(self.used_bytes()) + next
     }
