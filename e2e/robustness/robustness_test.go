@@ -27,6 +27,8 @@ func TestVerdict(t *testing.T) {
 	noBackups, pinned := with("clientv3", check.FailedBackups, 0, 12), with("one-endpoint", check.FailedCalls, 2, 60)
 	aborted, overloaded := run{manyFailed.rusd, &outcome{Aborted: "no port"}}, &outcome{SchedulingDelay: overloadDelay}
 	lost, stuck := violating(history.LostWrite, 0), violating(history.Unavailable, 0)
+	outage := outcome{Counts: check.Counts{"json": {check.LostSessions: 3, check.FailedCalls: 9}}}
+	oneMoreSession.rusd.Counts["proxy"][check.FailedCalls] = 1
 	const passes, repeats = "passes", "repeats"
 	for _, test := range []struct {
 		name, scenario, want string
@@ -39,6 +41,8 @@ func TestVerdict(t *testing.T) {
 		{"worse twice", "", repeats, []run{manyFailed, manyFailed}},
 		{"worse three times", "", "Failed calls, of json: etcd / rusd, 2 / 60, 2 / 60, 2 / 60", []run{manyFailed, manyFailed, manyFailed}},
 		{"one more session lost", "", "Lost sessions, of proxy", []run{oneMoreSession, oneMoreSession, oneMoreSession}},
+		{"sessions lost while all calls succeed", "", repeats, []run{with("json", check.LostSessions, 3, 3)}},
+		{"sessions lost in an outage, as on etcd", "", passes, []run{{outage, &outage}}},
 		{"lock keys where etcd leaves none", "", repeats, []run{with("json", check.OrphanedLockKeys, 0, 1)}},
 		{"worse, then not", "", passes, []run{manyFailed, manyFailed, even}},
 		{"worse in different figures", "", passes, []run{manyFailed, longGap}},

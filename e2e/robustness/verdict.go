@@ -44,6 +44,10 @@ func (r run) limit(f figure, s faults.Scenario) float64 {
 	var margin float64
 	switch f.metric {
 	case check.LostSessions:
+		// Whatever etcd does, a cluster that serves all of a client's other calls can renew its leases too.
+		if r.rusd.Counts[f.client][check.FailedCalls] == 0 {
+			return 0
+		}
 		return etcd
 	case check.OrphanedLockKeys:
 		// Where a fault makes etcd leave keys too, their number only says how many calls happened to wait.
