@@ -19,6 +19,8 @@ var timedTests = []*regexp.Regexp{
 	regexp.MustCompile(`^TestEtcdHealthyWithTinySnapshotCatchupEntries$`),
 	// etcdctl has 200 ms to start and install its signal handler.
 	regexp.MustCompile(`^TestCtlV3(Elect|Lock)$`),
+	// The test closes the backup command's terminal when that exits, and fails unless it has read all output by then.
+	regexp.MustCompile(`^TestUtlCtlV2Backup$`),
 	// Its case "corrupt" has 20 s for four starts of a member and eleven of etcdctl, which each take a second on busy CPUs.
 	regexp.MustCompile(`^TestHTTPLivezReadyzHandler$`),
 }
