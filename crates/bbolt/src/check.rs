@@ -6,7 +6,7 @@ use super::source::Source;
 use super::{Error, Result};
 
 /// Buckets within buckets that a check follows; etcd has none below its top level.
-const NESTING_MAX: usize = 16;
+pub(super) const NESTING_MAX: usize = 16;
 
 /// Gets the name of a row's bucket, its key and its value.
 pub type RowVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8], &[u8]);

@@ -37,6 +37,10 @@ fn listed(
                 let sum = crc32c::crc32c(&value);
                 out.push(format!("{path} {} {} {sum:08x}", hex(&key), value.len()));
             }
+            // In a damaged file a bucket may contain itself.
+            Item::Bucket(_, below) if path.matches('/').count() == check::NESTING_MAX => {
+                return Err(Error::Malformed { page: below.page, reason: "is too deep".into() });
+            }
             Item::Bucket(key, below) => {
                 let slash = if path.is_empty() { "" } else { "/" };
                 let path = format!("{path}{slash}{}", hex(&key));
@@ -466,6 +470,20 @@ fn depth_is_bounded() {
     }
     let error = Db::open(Bytes::from(file)).unwrap().check().unwrap_err().to_string();
     assert!(error.contains("below 32 levels"), "{error}");
+}
+
+#[test]
+fn a_bucket_that_contains_itself_is_an_error() {
+    let mut file = Plan { root: 3, freelist: 2, pages: 4 }.meta_pages(1);
+    file.extend(write(&Buckets::new()).slice(2 * PAGE_BYTES..3 * PAGE_BYTES));
+    file.extend(page::Header { id: 3, kind: page::Kind::Leaf, count: 1, overflow: 0 }.bytes());
+    file.extend(page::leaf_element(true, 16, 1, 16));
+    file.push(b'a');
+    file.extend(3u64.to_le_bytes());
+    file.resize(4 * PAGE_BYTES, 0);
+    let checked = Db::open(Bytes::from(file.clone())).unwrap().check();
+    assert!(matches!(checked, Err(Error::Malformed { page: 3, .. })), "{checked:?}");
+    survive(file);
 }
 
 #[test]
