@@ -28,6 +28,7 @@ func TestVerdict(t *testing.T) {
 	aborted, overloaded := run{manyFailed.rusd, &outcome{Aborted: "no port"}}, &outcome{SchedulingDelay: overloadDelay}
 	lost, stuck := violating(history.LostWrite, 0), violating(history.Unavailable, 0)
 	outage := outcome{Counts: check.Counts{"json": {check.LostSessions: 3, check.FailedCalls: 9}}}
+	onlyLocks := outcome{Counts: check.Counts{"json": {check.LostSessions: 3, check.FailedCalls: 2, check.FailedLocks: 2}}}
 	oneMoreSession.rusd.Counts["proxy"][check.FailedCalls] = 1
 	const passes, repeats = "passes", "repeats"
 	for _, test := range []struct {
@@ -42,6 +43,7 @@ func TestVerdict(t *testing.T) {
 		{"worse three times", "", "Failed calls, of json: etcd / rusd, 2 / 60, 2 / 60, 2 / 60", []run{manyFailed, manyFailed, manyFailed}},
 		{"one more session lost", "", "Lost sessions, of proxy", []run{oneMoreSession, oneMoreSession, oneMoreSession}},
 		{"sessions lost while all calls succeed", "", repeats, []run{with("json", check.LostSessions, 3, 3)}},
+		{"sessions lost, and the Locks that needed them", "", repeats, []run{{onlyLocks, &onlyLocks}}},
 		{"sessions lost in an outage, as on etcd", "", passes, []run{{outage, &outage}}},
 		{"lock keys where etcd leaves none", "", repeats, []run{with("json", check.OrphanedLockKeys, 0, 1)}},
 		{"worse, then not", "", passes, []run{manyFailed, manyFailed, even}},

@@ -44,8 +44,9 @@ func (r run) limit(f figure, s faults.Scenario) float64 {
 	var margin float64
 	switch f.metric {
 	case check.LostSessions:
-		// Whatever etcd does, a cluster that serves all of a client's other calls can renew its leases too.
-		if r.rusd.Counts[f.client][check.FailedCalls] == 0 {
+		// Whatever etcd does, a cluster that serves all of a client's other calls can renew its leases too. A Lock
+		// fails with its session, so it is no excuse.
+		if counts := r.rusd.Counts[f.client]; counts[check.FailedCalls] == counts[check.FailedLocks] {
 			return 0
 		}
 		return etcd

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"rusd/e2e/robustness/history"
@@ -24,6 +25,9 @@ const (
 	StaleBackups     Metric = "Stale backups"
 	FailedBackups    Metric = "Failed backups"
 )
+
+// FailedLocks is the part of FailedCalls that were calls of Lock.
+const FailedLocks Metric = "Failed Locks"
 
 // These show how much the checkers had to go on.
 const (
@@ -91,6 +95,9 @@ func (c *checker) measure() {
 		for failure, times := range results {
 			if c.counts.Add(client, allCalls, float64(times)); failure != "" {
 				c.counts.Add(client, FailedCalls, float64(times))
+			}
+			if strings.HasPrefix(failure, "Lock: ") {
+				c.counts.Add(client, FailedLocks, float64(times))
 			}
 		}
 		for _, gap := range c.writeGaps(client) {
