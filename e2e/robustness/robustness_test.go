@@ -44,6 +44,7 @@ func TestVerdict(t *testing.T) {
 		{"one more session lost", "", "Lost sessions, of proxy", []run{oneMoreSession, oneMoreSession, oneMoreSession}},
 		{"sessions lost while all calls succeed", "", repeats, []run{with("json", check.LostSessions, 3, 3)}},
 		{"sessions lost, and the Locks that needed them", "", repeats, []run{{onlyLocks, &onlyLocks}}},
+		{"sessions lost on slow links, as on etcd", "slow-links m2", passes, []run{{onlyLocks, &onlyLocks}}},
 		{"sessions lost in an outage, as on etcd", "", passes, []run{{outage, &outage}}},
 		{"lock keys where etcd leaves none", "", repeats, []run{with("json", check.OrphanedLockKeys, 0, 1)}},
 		{"worse, then not", "", passes, []run{manyFailed, manyFailed, even}},

@@ -45,8 +45,8 @@ func (r run) limit(f figure, s faults.Scenario) float64 {
 	switch f.metric {
 	case check.LostSessions:
 		// Whatever etcd does, a cluster that serves all of a client's other calls can renew its leases too. A Lock
-		// fails with its session, so it is no excuse.
-		if counts := r.rusd.Counts[f.client]; counts[check.FailedCalls] == counts[check.FailedLocks] {
+		// fails with its session, so it is no excuse. Slow links are one: a stream's renewals each take a round trip, in turn.
+		if counts := r.rusd.Counts[f.client]; counts[check.FailedCalls] == counts[check.FailedLocks] && !s.Has(faults.DelaysLinks) {
 			return 0
 		}
 		return etcd

@@ -34,8 +34,8 @@ var Kinds = []*Kind{
 	timed("drop-inbound", "links", 1, needsPeers|Isolating, dropInbound),
 	timed("drop-outbound", "links", 1, needsPeers|Isolating, dropOutbound),
 	timed("drop-one-link", "links", 1, needsPeers|Isolating, dropOneLink),
-	timed("slow-links", "links", 1, needsPeers|graded, slowLinks),
-	timed("delay", "links", 1, needsPeers|graded|clusterWide, delayUnevenly),
+	timed("slow-links", "links", 1, needsPeers|graded|DelaysLinks, slowLinks),
+	timed("delay", "links", 1, needsPeers|graded|clusterWide|DelaysLinks, delayUnevenly),
 	timed("partition", "links", 1, needsPeers|Isolating|clusterWide, partition),
 	timed("flaky", "links", 1, needsPeers|Isolating, flakyLinks),
 	timed("fail-dns", "name servers", 1, needsPeers|Isolating|clusterWide, failDNS),
@@ -91,6 +91,7 @@ const (
 	mayExit
 	// Isolating marks a fault that may keep a running member from learning whether the others have a quorum.
 	Isolating
+	DelaysLinks
 	EnablesAuth
 	DeletesFiles
 	CorruptsFiles
