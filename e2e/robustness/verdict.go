@@ -80,6 +80,9 @@ func isComparable(f figure, s faults.Scenario) bool {
 	case s.Has(faults.CorruptsFiles) && s.Model().Count(cluster.IsMember) == 1:
 		// etcd puts the corrupt page into its backups.
 		return f.metric != check.FailedBackups
+	case s.Has(faults.Sidelining) && s.Has(faults.Isolating):
+		// A member that is gone and sees no quorum gives its snapshot, to rescue the cluster. An etcd gives none.
+		return f.metric != check.StaleBackups
 	}
 	return true
 }

@@ -19,8 +19,8 @@ var Kinds = []*Kind{
 	timed("hang-fsync", "fsync", 2, 0, hangFsync),
 	timed("hang-fsync-twice", "fsync", 1, once, hangFsyncTwice),
 	timed("fail-fsync", "fsync", 1, mayExit|MayLoseStore, failFsync),
-	timed("full-disk", "free space", 2, mayExit, fullDisk),
-	timed("restart-on-full-disk", "free space", 1, mayExit, restartOnFullDisk),
+	timed("full-disk", "free space", 2, mayExit|Sidelining, fullDisk),
+	timed("restart-on-full-disk", "free space", 1, mayExit|Sidelining, restartOnFullDisk),
 	timed("slow-wal", "process", 0, RusdOnly, failpoints(slowWAL...)),
 	timed("fail-wal", "process", 0, RusdOnly|mayExit, failpoints(failingWAL...)),
 	timed("delete-directory", "files", 1, once|mayExit|DeletesFiles, deleteFiles(".")),
@@ -28,7 +28,7 @@ var Kinds = []*Kind{
 	timed("delete-database", "files", 1, once|mayExit|DeletesFiles, deleteFiles(databasePath)),
 	timed("flip-database-bit", "files", 1, once|mayExit|CorruptsFiles, flipDatabaseBit),
 	timed("flip-wal-bit", "files", 1, once|mayExit|CorruptsFiles|needsPeers, flipWALBit),
-	timed("roll-back", "files", 1, once|mayExit|CorruptsFiles|needsPeers|Isolating|scripted, rollBack),
+	timed("roll-back", "files", 1, once|mayExit|CorruptsFiles|needsPeers|Isolating|Sidelining|scripted, rollBack),
 	timed("reset-links", "links", 1, needsPeers|Isolating, resetLinks),
 	timed("drop-links", "links", 1, needsPeers|Isolating, dropLinks),
 	timed("drop-inbound", "links", 1, needsPeers|Isolating, dropInbound),
@@ -92,6 +92,8 @@ const (
 	// Isolating marks a fault that may keep a running member from learning whether the others have a quorum.
 	Isolating
 	DelaysLinks
+	// Sidelining marks a fault after which rusd stays up with a stale store, where etcd exits.
+	Sidelining
 	EnablesAuth
 	DeletesFiles
 	CorruptsFiles
