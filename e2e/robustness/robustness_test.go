@@ -74,6 +74,18 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
+func TestWrongResultHidesNoComparison(t *testing.T) {
+	s, wrong := step.Get(versusSyntax.Parse("")), violating(history.LostWrite, 0)
+	wrong.Counts = check.Counts{"json": {check.FailedCalls: 60}}
+	first, later := run{wrong, &outcome{}}, run{outcome{Counts: wrong.Counts}, &outcome{}}
+	if _, needsRun := verdict(s, []run{first}); !needsRun {
+		t.Error("want a repeat")
+	}
+	if failures, needsRun := verdict(s, []run{first, later, later}); len(failures) != 2 || needsRun {
+		t.Errorf("want the lost write and the failed calls, got %q", failures)
+	}
+}
+
 func TestPresetsReadTheReplayTextsOfEarlierReleases(t *testing.T) {
 	s := step.Get(versusSyntax.Parse("members=5 election-timeout=3s auth=true; hang-fsync; pause m2 after=4s;"))
 	if m := s.Model(); m.Count(cluster.IsVoter) != 5 || !m.Auth || !m.PeerTLS || s.FaultTime() != 2*19*time.Second {

@@ -116,20 +116,22 @@ func (r run) whyVoid() string {
 func (r run) isVoid() bool { return r.whyVoid() != "" }
 
 // verdict returns the reasons why rusd fails a scenario, given its runs so far, or that it takes another run to tell.
-// One wrong result is enough. A void comparison is repeated, and runsToConfirm of them fail the scenario.
+// One wrong result is enough to fail, but hides no comparison. A void comparison is repeated, and runsToConfirm of them
+// fail the scenario.
 func verdict(s faults.Scenario, runs []run) (failures []string, needsRun bool) {
 	last := runs[len(runs)-1]
 	for _, property := range history.Properties {
 		isTimeout := property == history.Unavailable || property == history.FailedAction
-		if detail := last.rusd.Violations[property]; detail != "" && !(isTimeout && last.isVoid()) {
-			failures = append(failures, fmt.Sprintf("%s: %s", property, detail))
+		has := func(r run) bool { return r.rusd.Violations[property] != "" && !(isTimeout && r.isVoid()) }
+		if i := slices.IndexFunc(runs, has); i >= 0 {
+			failures = append(failures, fmt.Sprintf("%s: %s", property, runs[i].rusd.Violations[property]))
 		}
 	}
 	complete := slices.DeleteFunc(slices.Clone(runs), run.isVoid)
 	if last.isVoid() && (last.etcd == nil || len(runs)-len(complete) >= runsToConfirm) {
 		failures = append(failures, "No verdict: "+last.whyVoid())
 	}
-	if len(failures) > 0 || last.etcd == nil {
+	if len(failures) > 0 && last.isVoid() || last.etcd == nil {
 		return failures, false
 	} else if len(complete) == 0 {
 		return nil, true
@@ -139,7 +141,7 @@ func verdict(s faults.Scenario, runs []run) (failures []string, needsRun bool) {
 		suspects = slices.DeleteFunc(suspects, func(f figure) bool { return !slices.Contains(r.worse(s), f) })
 	}
 	if len(complete) < runsToConfirm {
-		return nil, len(suspects) > 0
+		return failures, len(suspects) > 0
 	}
 	for _, f := range suspects {
 		failure := fmt.Sprintf("%s, of %s: etcd / rusd", f.metric, f.client)
