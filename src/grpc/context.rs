@@ -3,7 +3,8 @@
 //! DEVIATION: with authentication enabled, leases and members need a user, and alarms, compaction
 //! and moving the leader need root, in every emulated version. etcd requires that since 3.5.33.
 
-use super::activity::{Activity, FinishOnDrop, PendingWrite, current_call};
+use super::activity::pending_write::{FinishOnDrop, PendingWrite};
+use super::activity::{Activity, current_call};
 use super::admission::Admission;
 use super::middleware::{observer::Observer, traces::Tracer};
 use super::validate;

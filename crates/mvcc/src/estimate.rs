@@ -3,13 +3,13 @@
 use crate::contents::Contents;
 use crate::index::Keys;
 use crate::range_cursor::pieces_memory;
+use crate::range_options::{READ_BYTES_MAX, within};
 use crate::rank::candidates_max;
 use crate::row::kv_len;
-use crate::select::{Method, Plan, READ_BYTES_MAX, WHOLE_BYTES_MAX, within};
+use crate::select::{Method, Plan, WHOLE_BYTES_MAX};
+use crate::value_sort::LargestRows;
 use crate::versions::PACKED_BYTES;
 use rusd_pb::etcdserverpb as rpc;
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 
 /// Bytes that a row costs beside its own: in the index walk, and in a response being sorted.
 pub const ROW_OVERHEAD_BYTES: u64 = 96;
@@ -45,29 +45,6 @@ pub enum RangeDelivery {
     Buffered,
     /// Rows are read in chunks of this many bytes while they are sent, if the request allows it.
     Streamed { chunk_bytes: u64 },
-}
-
-/// The sum of the largest `count` row sizes. It bounds a response whose rows are not known yet.
-pub(super) struct LargestRows {
-    count: usize,
-    sizes: BinaryHeap<Reverse<u64>>,
-    pub(super) bytes: u64,
-}
-
-impl LargestRows {
-    pub(super) fn new(count: usize) -> LargestRows {
-        LargestRows { count, sizes: BinaryHeap::new(), bytes: 0 }
-    }
-
-    pub(super) fn add(&mut self, bytes: u64) {
-        self.bytes += bytes;
-        if self.count != usize::MAX {
-            self.sizes.push(Reverse(bytes));
-        }
-        if self.sizes.len() > self.count {
-            self.bytes -= self.sizes.pop().map_or(0, |Reverse(smallest)| smallest);
-        }
-    }
 }
 
 impl Contents {

@@ -19,6 +19,7 @@ mod index;
 mod index_checkpoint;
 mod previous_row;
 mod range_cursor;
+mod range_options;
 mod rank;
 mod read;
 mod read_snapshot;

@@ -7,8 +7,8 @@
 use crate::backend::BackendError;
 use crate::contents::Contents;
 use crate::index::Record;
+use crate::range_options::{READ_AT_A_TIME, READ_BYTES_MAX, order, target, within};
 use crate::row::Row;
-use crate::select::{READ_AT_A_TIME, READ_BYTES_MAX, order, target, within};
 use crate::version_chain::KeyVersion;
 use crate::versions::Versions;
 use rusd_pb::etcdserverpb as rpc;

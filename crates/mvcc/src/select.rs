@@ -4,6 +4,7 @@ use crate::backend::BackendError;
 use crate::contents::Contents;
 use crate::fetch::changed;
 use crate::index::Keys;
+use crate::range_options::{READ_AT_A_TIME, READ_BYTES_MAX, order, target, within};
 use crate::rank::{Criteria, Ranking};
 use crate::row::{Change, key_only};
 use crate::value_sort::ValueSorter;
@@ -39,10 +40,6 @@ impl From<ReadError> for Error {
 
 /// Bytes of rows above which an answer is not made as a whole, if that can be.
 pub const WHOLE_BYTES_MAX: u64 = 256 * 1024;
-/// Rows of a long answer that are read at a time, if it is made as a whole.
-pub(super) const READ_AT_A_TIME: usize = 1024;
-/// Their bytes, unless a single row has more.
-pub(super) const READ_BYTES_MAX: u64 = 1024 * 1024;
 /// Bytes that most keys do not have.
 const KEY_BYTES_USUAL: u32 = 256;
 
@@ -275,26 +272,7 @@ fn filters(request: &rpc::RangeRequest) -> (bool, bool) {
     )
 }
 
-/// An order that etcd does not know lifts the limit like any other, and sorts nothing.
-pub(super) fn order(request: &rpc::RangeRequest) -> SortOrder {
-    match SortOrder::try_from(request.sort_order) {
-        Ok(SortOrder::None) if target(request) != SortTarget::Key => SortOrder::Ascend,
-        // That is the order of the index.
-        Ok(SortOrder::Ascend) if target(request) == SortTarget::Key => SortOrder::None,
-        Ok(order) => order,
-        Err(_) => SortOrder::None,
-    }
-}
-
-pub(super) fn target(request: &rpc::RangeRequest) -> SortTarget {
-    SortTarget::try_from(request.sort_target).unwrap_or(SortTarget::Key)
-}
-
 /// A response header with the revision; the edge fills in the rest.
 pub fn header(revision: i64) -> rpc::ResponseHeader {
     rpc::ResponseHeader { revision, ..Default::default() }
-}
-
-pub(super) fn within(revision: i64, min: i64, max: i64) -> bool {
-    (min == 0 || revision >= min) && (max == 0 || revision <= max)
 }

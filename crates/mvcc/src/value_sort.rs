@@ -4,12 +4,13 @@
 //! they would take a fifth more than was admitted, and the allocator would keep much of that.
 
 use crate::backend::BackendError;
-use crate::estimate::LargestRows;
 use crate::rank::candidates_max;
 use crate::row::Row;
 use crate::versions::Versions;
 use bytes::Bytes;
 use rusd_base::large_buffer::Block;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::ops::Range;
 
 /// Collects rows in key order, and holds at most [`candidates_max`] of them. Equal values stay in
@@ -97,6 +98,29 @@ impl ValueSorter {
             end = row.end;
         }
         self.buffer.truncate(end);
+    }
+}
+
+/// The sum of the largest `count` row sizes. It bounds a response whose rows are not known yet.
+pub(super) struct LargestRows {
+    count: usize,
+    sizes: BinaryHeap<Reverse<u64>>,
+    pub(super) bytes: u64,
+}
+
+impl LargestRows {
+    pub(super) fn new(count: usize) -> LargestRows {
+        LargestRows { count, sizes: BinaryHeap::new(), bytes: 0 }
+    }
+
+    pub(super) fn add(&mut self, bytes: u64) {
+        self.bytes += bytes;
+        if self.count != usize::MAX {
+            self.sizes.push(Reverse(bytes));
+        }
+        if self.sizes.len() > self.count {
+            self.bytes -= self.sizes.pop().map_or(0, |Reverse(smallest)| smallest);
+        }
     }
 }
 

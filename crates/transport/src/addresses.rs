@@ -2,13 +2,14 @@
 //! search domains included, as etcd's released programs find them. The C library is not asked: a
 //! static program would have to load modules of the library's own version while it runs.
 
+use crate::address_literal::literal;
 use crate::address_order;
 use crate::dns::Dns;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use rusd_base::url::Url;
 use std::io;
-use std::net::{IpAddr, SocketAddr, SocketAddrV6};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -95,18 +96,6 @@ pub fn find_blocking(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     };
     let found = std::thread::scope(|scope| scope.spawn(look).join());
     found.unwrap_or_else(|_| Err(io::Error::other(format!("lookup {host}: panicked"))))
-}
-
-/// An address as it stands, with the zone of a link-local one by name or number.
-pub(crate) fn literal(host: &str, port: u16) -> Option<SocketAddr> {
-    let Some((address, zone)) = host.split_once('%') else {
-        let address = host.parse::<IpAddr>().ok()?;
-        // An IPv4 address may be written as IPv6.
-        return Some((address.to_canonical(), port).into());
-    };
-    let index = || std::fs::read_to_string(format!("/sys/class/net/{zone}/ifindex")).ok();
-    let scope = zone.parse().ok().or_else(|| index()?.trim().parse().ok())?;
-    Some(SocketAddrV6::new(address.parse().ok()?, port, 0, scope).into())
 }
 
 /// What the hosts file has for a name, in its order.

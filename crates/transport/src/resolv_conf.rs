@@ -1,7 +1,7 @@
 //! The resolver's settings. The `resolv-conf` crate parses `/etc/resolv.conf`; the limits and
 //! defaults are Go's (Go `net/dnsconfig_unix.go`).
 
-use crate::addresses::literal;
+use crate::address_literal::literal;
 use resolv_conf::Config;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;

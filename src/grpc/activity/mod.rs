@@ -7,11 +7,10 @@
 mod audit_rules;
 pub(super) mod current_call;
 mod member;
-mod pending_write;
+pub(super) mod pending_write;
 mod record;
 pub(super) mod slow_read;
 mod write_plan;
 
 pub use member::{Activity, ActivityConfig};
-pub(super) use pending_write::{FinishOnDrop, PendingWrite};
 pub(super) use record::{CallRecord, Phase};

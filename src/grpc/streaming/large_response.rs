@@ -6,7 +6,6 @@
 
 use super::sections::{Sections, SplitEncode};
 use crate::grpc::admission::{CHUNK_BYTES, Permit};
-use crate::grpc::services::RpcResult;
 use crate::grpc::{status, wire};
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
@@ -33,7 +32,11 @@ const MESSAGE_BYTES_MAX: u64 = i32::MAX as u64;
 struct DeferredBody(Arc<Mutex<Body>>);
 
 /// Responds with a message that is in memory. A small one is left to tonic.
-pub fn buffered<T: SplitEncode>(response: T, mut permit: Permit, gzip: bool) -> RpcResult<T> {
+pub fn buffered<T: SplitEncode>(
+    response: T,
+    mut permit: Permit,
+    gzip: bool,
+) -> Result<tonic::Response<T>, tonic::Status> {
     let bytes = response.encoded_len() as u64;
     if bytes <= CHUNK_BYTES {
         return Ok(tonic::Response::new(response));
@@ -50,7 +53,7 @@ pub fn streamed(
     cursor: Listing,
     mut permit: Permit,
     gzip: bool,
-) -> RpcResult<RangeResponse> {
+) -> Result<tonic::Response<RangeResponse>, tonic::Status> {
     let bytes = prost::Message::encoded_len(&response) as u64 + cursor.bytes();
     // The range may have been small when it was admitted.
     permit.executed(2 * CHUNK_BYTES);
@@ -66,7 +69,12 @@ pub fn take_deferred_body(mut response: Response<Body>) -> Response<Body> {
 }
 
 /// The response with a message of `bytes`, before compression.
-fn defer<T: Default>(sections: Sections, bytes: u64, permit: Permit, gzip: bool) -> RpcResult<T> {
+fn defer<T: Default>(
+    sections: Sections,
+    bytes: u64,
+    permit: Permit,
+    gzip: bool,
+) -> Result<tonic::Response<T>, tonic::Status> {
     if bytes > MESSAGE_BYTES_MAX {
         return Err(status::too_large_to_send(bytes, MESSAGE_BYTES_MAX));
     }

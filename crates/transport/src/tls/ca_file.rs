@@ -11,8 +11,7 @@
 //!   both the old and the new CAs count, since the other sides are unknown.
 
 use super::chain::{self, Role, Roots};
-use super::reloadable::{Fresh, Stamp};
-use super::trust::{LOOK_INTERVAL, now};
+use super::reloadable::{Fresh, LOOK_INTERVAL, Stamp, now};
 use super::{TlsInfo, certificates};
 use parking_lot::Mutex;
 use rusd_base::threads;

@@ -2,8 +2,9 @@
 
 use super::ca_file::{CaFile, covers};
 use super::chain::{Role, Roots};
+use super::reloadable::LOOK_INTERVAL;
 use super::reloadable::{FreshConfig, Material, Stamp};
-use super::trust::{LOOK_INTERVAL, Trust};
+use super::trust::Trust;
 use super::{CONNECT_TIMEOUT, TCP_KEEPALIVE, TlsInfo, Unfit, expiry, handshake, invalid};
 use crate::{addresses, other_runtime};
 use futures_util::StreamExt as _;

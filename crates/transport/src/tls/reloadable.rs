@@ -5,10 +5,22 @@ use super::TlsInfo;
 use super::ca_file::CaFile;
 use super::chain::{Role, Roots};
 use parking_lot::Mutex;
+use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_obs::metrics::metrics;
+use rustls::pki_types::UnixTime;
 use rustls::sign::CertifiedKey;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How often the files are looked at. They count when two looks find them the same: a bundle of
+/// authorities that is written one by one is valid after each.
+pub(super) const LOOK_INTERVAL: Duration =
+    Duration::from_millis(if cfg!(test) { 20 } else { 1000 });
+
+pub(super) fn now() -> UnixTime {
+    UnixTime::since_unix_epoch(SystemClock.unix())
+}
 
 /// Tells one state of an endpoint's files from another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

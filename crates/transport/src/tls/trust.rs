@@ -4,10 +4,9 @@
 use super::ca_file::CaFile;
 use super::chain::{self, Role, Roots};
 use super::names::{parse, shown};
-use super::reloadable::{Fresh, Stamp};
+use super::reloadable::{Fresh, LOOK_INTERVAL, Stamp, now};
 use super::{TlsInfo, invalid};
 use parking_lot::Mutex;
-use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::threads;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use std::collections::HashSet;
@@ -15,14 +14,8 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
-
-/// How often the files are looked at. They count when two looks find them the same: a bundle of
-/// authorities that is written one by one is valid after each.
-pub(super) const LOOK_INTERVAL: Duration =
-    Duration::from_millis(if cfg!(test) { 20 } else { 1000 });
 
 /// Serial numbers, big-endian.
 pub(super) type Revoked = HashSet<Vec<u8>>;
@@ -46,10 +39,6 @@ struct Open {
     /// The files by which it was last found good.
     checked: Stamp,
     end: oneshot::Sender<()>,
-}
-
-pub(super) fn now() -> UnixTime {
-    UnixTime::since_unix_epoch(SystemClock.unix())
 }
 
 impl Trust {
