@@ -4,7 +4,7 @@
 pub use rusd_cluster::{self as cluster, v2};
 pub use rusd_mvcc as mvcc;
 pub use rusd_pb as pb;
-pub use rusd_state::{apply, auth, lease};
+pub use rusd_state::{apply, auth, deprecated::replica, lease};
 
 pub mod base {
     pub use rusd_base::*;
@@ -41,13 +41,11 @@ pub mod obs {
 }
 
 pub mod raft {
-    pub use rusd_raft::*;
-    pub use rusd_raft::{ready as turn, snapshot_transfers as sending, validate as admit};
-}
-
-pub mod replica {
-    pub use rusd_state::replica::*;
-    pub use rusd_state::replica::{consistency_check as agreement, digest_log as trail};
+    pub use rusd_raft::deprecated::paths::{driver, node, ready, ready as turn};
+    pub use rusd_raft::{
+        bootstrap, leader_only, log, reads, snapshot_transfers, snapshot_transfers as sending,
+        validate, validate as admit,
+    };
 }
 
 pub mod storage {

@@ -10,11 +10,13 @@ pub use crate::actors::lease_keeper::{handle::LeaseHandle, messages::ToLeaseKeep
 pub use crate::actors::mailbox::Mailbox;
 pub use crate::actors::node_state::{NodeState, PublishedLifecycle, Publisher, Publishers};
 pub use crate::actors::raft::handle::{RaftHandle, RaftTiming};
+pub use crate::actors::raft::io::{LogCompaction, Raft, RaftIo};
 pub use crate::actors::raft::messages::{RaftRequest, ToRaft, Waiter, WalSynced};
 pub use crate::actors::raft::queue::{RequestQueue, RequestReceiver};
-pub use crate::actors::raft::state::{LogCompaction, Raft, RaftLinks, RaftPorts, RaftState};
-pub use crate::actors::store::state::{StoreEffect, StoreIo, StoreLinks, StoreState};
-pub use crate::actors::store::{handle::StoreHandle, messages::ToStore};
+pub use crate::actors::raft::state::{RaftLinks, RaftState};
+pub use crate::actors::store::io::{StoreEvent, StoreIo};
+pub use crate::actors::store::state::{StoreLinks, StoreState};
+pub use crate::actors::store::{compaction::Compaction, handle::StoreHandle, messages::ToStore};
 pub use crate::actors::watch_hub::feed::{Fed, Feed};
 pub use crate::actors::watch_hub::state::WatchState;
 

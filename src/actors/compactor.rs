@@ -1,7 +1,7 @@
 //! Compactor: proposes the compactions that `--auto-compaction-*` ask for, while this member leads.
 //! It samples in every standing, so that a new leader goes on where the old one stopped.
 
-use crate::actors::raft::RaftHandle;
+use crate::actors::raft::handle::RaftHandle;
 use crate::actors::rt::{Life, Restartable};
 use rusd_base::clock::Clock;
 use rusd_base::error::{Error, Result};
@@ -72,7 +72,7 @@ impl Compactor {
     /// Whether a compaction was due: it is on its way then.
     fn propose_if_due(&mut self) -> bool {
         let now = self.clock.now();
-        let leading = self.raft.state().raft.standing().is_leader;
+        let leading = self.raft.state().raft.status().is_leader;
         let Some(revision) = self.core.due(now, leading, self.reader.revision()) else {
             return false;
         };
@@ -167,7 +167,7 @@ mod tests {
     use crate::actors::testing::{ManualClock, TestNode};
     use prost::Message as _;
     use rusd_mvcc::backend::MemBackend;
-    use rusd_raft::driver::Standing;
+    use rusd_raft::driver::NodeStatus;
     use rusd_raft::node::Proposal;
     use rusd_state::apply::{Machine, Options};
 
@@ -199,7 +199,7 @@ mod tests {
             self.node
                 .publishers
                 .raft
-                .publish_standing(Standing { is_leader, ..Standing::default() });
+                .publish_status(NodeStatus { is_leader, ..NodeStatus::default() });
         }
 
         fn put(&mut self, count: u64) {

@@ -5,7 +5,7 @@ mod schedule;
 
 use crate::actors::checkpointer::CheckpointerHandle;
 use crate::actors::node_state::NodeState;
-use crate::actors::store::ToStore;
+use crate::actors::store::messages::ToStore;
 use actix::Recipient;
 use rusd_base::clock::{Clock, SystemClock};
 use rusd_base::{pinned_path, threads};

@@ -5,11 +5,10 @@
 pub mod auth;
 pub mod checkpointer;
 pub mod compactor;
-pub mod corruption;
+pub(crate) mod consistency;
 pub mod defragment;
 pub mod disk_keeper;
 pub mod handle;
-pub(crate) mod history_guard;
 pub mod ids;
 pub mod lease_keeper;
 pub(crate) mod mailbox;
@@ -21,6 +20,8 @@ pub mod store;
 #[cfg(test)]
 pub(crate) mod testing;
 pub mod watch_hub;
+
+pub use consistency::periodic as corruption;
 
 #[doc(hidden)]
 #[allow(deprecated)]

@@ -7,6 +7,7 @@ use crate::actors::compactor::Compactor;
 use crate::actors::corruption::{AskHash, Corruption, HashChecker, Intervals};
 use crate::actors::defragment::Defragmenter;
 use crate::actors::disk_keeper::{DiskKeeper, DiskKeeperLinks};
+use crate::actors::lease_keeper::expiries::AppliedRevoke;
 use crate::actors::lease_keeper::{LeaseHandle, LeaseKeeper, LeaseState, Terms, ToLeaseKeeper};
 use crate::actors::mailbox::Mailbox;
 use crate::actors::raft::queue::RequestReceiver;
@@ -19,11 +20,13 @@ use rusd_base::clock::Clock;
 use rusd_base::pacer::BulkPacer;
 use rusd_mvcc::Reader;
 use rusd_mvcc::auto_compact::Retention;
+use rusd_pb::raftpb::Entry;
 use rusd_raft::driver::Driver;
 use rusd_rafthttp::Transport;
+use rusd_state::deprecated::Done;
 use rusd_state::lease::LeaseReader;
 use rusd_state::lease::renewals::Renewals;
-use rusd_state::replica::Agreed;
+use rusd_state::replica::ReplicatedState;
 use rusd_storage::checkpoint::Checkpoint;
 use rusd_storage::checkpointer::Store;
 use rusd_storage::engine::Current;
@@ -84,7 +87,7 @@ impl StoreActor {
     #[doc(hidden)]
     #[deprecated]
     pub fn new(
-        state: Agreed,
+        state: ReplicatedState,
         shared: Arc<Published>,
         provider: Arc<Provider>,
         pace: Pace,
@@ -99,6 +102,14 @@ impl StoreActor {
             tokens: Mailbox::new(move |change| provider.change(change, clock.now())),
         };
         StoreActor::recovered(state, links, shared.shutdown.clone(), pace, snapshots)
+    }
+}
+
+impl AppliedRevoke {
+    #[doc(hidden)]
+    #[deprecated]
+    pub fn of(entry: &Entry, done: &Done) -> Option<AppliedRevoke> {
+        AppliedRevoke::new(entry, &done.asked, &done.result)
     }
 }
 

@@ -6,8 +6,9 @@ use crate::actors::node_state::{
     PublishedCheckpoint, PublishedDisk, PublishedRaft, PublishedStore, PublishedWal,
 };
 use crate::actors::raft::messages::RaftRequest;
+use crate::actors::raft::messages::Waiter;
 use crate::actors::raft::queue::InFlight;
-use crate::actors::raft::{RaftHandle, RaftTiming, RequestQueue, ToRaft, Waiter};
+use crate::actors::raft::{RaftHandle, RaftTiming, RequestQueue, ToRaft};
 use crate::actors::shutdown::{ShutdownHandle, ShutdownReason};
 use actix::Recipient;
 use arc_swap::Guard;
@@ -17,8 +18,9 @@ use rusd_base::ids::{ClusterId, MemberId};
 use rusd_cluster::lifecycle::{CallKind, State};
 use rusd_cluster::members::Members;
 use rusd_cluster::space::{DiskState, DiskStatus};
+use rusd_mvcc::backend::BackendError;
 use rusd_pb::etcdserverpb as rpc;
-use rusd_raft::driver::Standing;
+use rusd_raft::driver::NodeStatus;
 use rusd_state::auth::AuthReader;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -51,11 +53,11 @@ macro_rules! methods {
 }
 
 methods! { it:
-    standing() -> Standing = it.state.raft.standing();
+    standing() -> NodeStatus = it.state.raft.status();
     ticked_at() -> Option<Instant> = it.state.raft.ticked_at();
     leader_changed_at() -> Option<Instant> = it.state.raft.leader_changed_at();
     leader_changes() -> u64 = it.state.raft.leader_changes();
-    publish_standing(standing: Standing) = it.writer::<PublishedRaft>().publish_standing(standing);
+    publish_standing(standing: NodeStatus) = it.writer::<PublishedRaft>().publish_status(standing);
     publish_tick(now: Instant) = it.writer::<PublishedRaft>().publish_tick(now);
     leader_changed(now: Instant) = it.writer::<PublishedRaft>().publish_leader_change(now);
     cover_fall(index: u64) -> bool = it.writer::<PublishedRaft>().publish_snapshot(index);
@@ -74,7 +76,8 @@ methods! { it:
     @async next_install() = it.state.store.next_install().await;
     @async wait_compacted(revision: i64) = it.state.store.wait_compacted(revision).await;
     publish_promoted(term: u64) = it.store().publish_promoted(term);
-    publish_given_up(reason: Option<String>) = it.store().publish_loss(reason);
+    publish_given_up(reason: Option<String>) =
+        it.store().publish_loss(reason.map(|reason| BackendError(reason).into()));
     publish_installed() = it.store().publish_installed();
     publish_applied(index: u64, term: u64) = it.store().publish_applied(index, term);
     publish_compacted(revision: i64) = it.store().publish_compacted(revision);

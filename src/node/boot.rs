@@ -39,7 +39,7 @@ use rusd_pb::raftpb::Entry;
 use rusd_raft::bootstrap::bootstrap;
 use rusd_raft::log::LogStart;
 use rusd_state::apply::{Machine, Options};
-use rusd_state::replica::{Agreed, EntryContent, Recovery};
+use rusd_state::replica::{EntryContent, Recovery, ReplicatedState};
 use rusd_storage::checkpoint::{self, Checkpoint, Way};
 use rusd_storage::datadir::DataDir;
 use rusd_storage::engine::Engine;
@@ -61,7 +61,7 @@ pub struct Booted {
     pub cluster_id: ClusterId,
     pub wal: Wal,
     pub log: LogStart,
-    pub state: Agreed,
+    pub state: ReplicatedState,
     pub engine: Arc<Engine>,
     /// The members as told to one that joins, until its own log tells it.
     pub remotes: Vec<Member>,
@@ -150,7 +150,7 @@ fn recover(config: &Config, ask: &dyn Ask, damage: Option<&str>) -> Result<Boote
             let position = (commit, recovery.term_at(commit));
             let (engine, machine) =
                 execute::open_stand_in(&dir, metadata, options(config), position, reason)?;
-            (engine, (Agreed { machine, ..state }, recovery))
+            (engine, (ReplicatedState { machine, ..state }, recovery))
         }
         _ => execute::open_store(&mut dir, (&facts, &plan), options(config), |machine| {
             replay(config, found.reader(), &facts, &plan, machine)
@@ -223,8 +223,8 @@ fn replay(
     Facts { log, snapshot, .. }: &Facts,
     plan: &Plan,
     machine: Machine,
-) -> Result<(Agreed, Recovery)> {
-    let mut state = Agreed { machine, cluster: snapshot.cluster.clone() };
+) -> Result<(ReplicatedState, Recovery)> {
+    let mut state = ReplicatedState { machine, cluster: snapshot.cluster.clone() };
     let mut recovery = Recovery::new(log.clone(), (snapshot.index, snapshot.term))?;
     if plan.outcome.is_database_ahead() {
         tracing::warn!(
@@ -262,7 +262,7 @@ fn options(config: &Config) -> Options {
 /// Takes the cluster version from the database if no entry has set one, as after a restore. An etcd
 /// 3.6 or 3.7 does so (v3.7.4 `membership/cluster.go` UnsafeLoad), and as leader proposes none.
 /// Returns whether it did.
-fn adopt_restored_version(state: &mut Agreed) -> bool {
+fn adopt_restored_version(state: &mut ReplicatedState) -> bool {
     if !release::minor().reads_version_from_database || state.cluster.members().version().is_some()
     {
         return false;
@@ -384,14 +384,14 @@ fn open_log(config: &Config, found: Inspected) -> Result<Wal> {
 }
 
 /// Has members, tree and store take part in the committed entries that they lack.
-fn feed(log: &WalReader, recovery: &mut Recovery, state: &mut Agreed) -> Result<()> {
+fn feed(log: &WalReader, recovery: &mut Recovery, state: &mut ReplicatedState) -> Result<()> {
     let ahead = recovery.ahead();
     if !ahead.is_empty() {
         let promotions = Promotions::find(&state.machine, state.cluster.members());
         let mut visit = |entry: Entry| {
-            let done = recovery.feed(state, &entry, Time::of_day(SystemClock.unix()));
-            let done = done.map_err(WalError::Stopped)?;
-            if let EntryContent::Change(changed) = &done.asked
+            let done = recovery.replay(state, &entry, Time::of_day(SystemClock.unix()));
+            let done = done.map_err(|error| WalError::Stopped(error.to_string()))?;
+            if let EntryContent::Change(changed) = &done.content
                 && let Err(rejected) = &changed.outcome
             {
                 tracing::warn!(error = %rejected, index = entry.index, "rejected a conf change");

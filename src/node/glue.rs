@@ -157,7 +157,7 @@ impl RaftSink for Sink {
     }
 
     fn refused(&self, id: MemberId) {
-        if self.raft.state().raft.standing().leader == id {
+        if self.raft.state().raft.status().leader == id {
             self.raft.send(ToRaft::Refused(id));
         }
     }

@@ -144,7 +144,7 @@ fn spawn_tick_advance(core: Arc<LocalNode>, config: &Config) {
     tokio::spawn(async move {
         for _ in 0..PEER_LOOKS {
             tokio::time::sleep(PEER_LOOK_INTERVAL).await;
-            if core.state().raft.standing().leader.0 != 0 {
+            if core.state().raft.status().leader.0 != 0 {
                 return;
             }
             if core.transport.active_peers() > 1 {
@@ -218,7 +218,7 @@ async fn warn_of_other_rules(core: &LocalNode, connector: &Connector, warned: &m
 /// If this member leads, gives the cluster the version that it is to have, if another one. With
 /// `owes_version` it is proposed in any case, since 3.5 learns it only from an entry.
 async fn decide_version(core: &LocalNode, connector: &Connector, owes_version: &AtomicBool) {
-    if !core.state().raft.standing().is_leader {
+    if !core.state().raft.status().is_leader {
         return;
     }
     let version = |text: Option<&str>| text.and_then(Version::parse);
@@ -272,8 +272,7 @@ async fn monitor_downgrade(
         }
         let target = core.state().store.downgrade();
         let Some(target) = target.as_deref() else { continue };
-        if !core.state().raft.standing().is_leader || !has_arrived(target, &core, &connector).await
-        {
+        if !core.state().raft.status().is_leader || !has_arrived(target, &core, &connector).await {
             continue;
         }
         tracing::info!("cluster-version" = target, "{}", known::DOWNGRADED);

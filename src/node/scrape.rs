@@ -61,7 +61,7 @@ impl Scrape {
 
     fn raft(&self) {
         let metrics = metrics();
-        let standing = self.shared.raft.standing();
+        let standing = self.shared.raft.status();
         metrics.has_leader.set(i64::from(standing.leader.0 != 0));
         metrics.is_leader.set(i64::from(standing.is_leader));
         metrics.is_learner.set(i64::from(standing.is_learner));
@@ -113,7 +113,7 @@ mod tests {
     use crate::actors::node_state::Publishers;
     use rusd_mvcc::backend::MemBackend;
     use rusd_pb::etcdserverpb as rpc;
-    use rusd_raft::driver::Standing;
+    use rusd_raft::driver::NodeStatus;
     use rusd_state::apply::{Machine, Options};
 
     #[test]
@@ -128,7 +128,7 @@ mod tests {
         for leader in [7, 0, 9] {
             let is_leader = leader == 7;
             let leader = MemberId(leader);
-            raft.publish_standing(Standing { leader, is_leader, ..Standing::default() });
+            raft.publish_status(NodeStatus { leader, is_leader, ..NodeStatus::default() });
         }
         assert_eq!(shared.raft.leader_changes(), 2);
         let reader = machine.reader();

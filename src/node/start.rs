@@ -5,11 +5,11 @@ use crate::actors::auth::messages::token_sink;
 use crate::actors::auth::{AuthActor, AuthClient, AuthDeps, Passwords, Proven, Provider};
 use crate::actors::checkpointer::{self, ActorHost, CheckpointerHandle, Trigger};
 use crate::actors::compactor::Compactor;
-use crate::actors::corruption::{self, Corruption, HashChecker};
+use crate::actors::consistency::history::HistoryGuard;
+use crate::actors::consistency::periodic::{self, Corruption, HashChecker};
 use crate::actors::defragment::Defragmenter;
 use crate::actors::disk_keeper::{DiskHandle, DiskKeeper, DiskKeeperLinks, MemberFiles};
 use crate::actors::handle::{ClusterAdmin, LeaderClient, Lessor, LocalNode, V2Tree};
-use crate::actors::history_guard::HistoryGuard;
 use crate::actors::ids::Ids;
 use crate::actors::lease_keeper::{self, LeaseHandle, LeaseKeeper, LeaseState};
 use crate::actors::mailbox::Mailbox;
@@ -336,7 +336,7 @@ impl Base<'_> {
         HashChecker {
             reader: self.reader.clone(),
             raft: self.raft.clone(),
-            ask_hash: corruption::over_the_peer_port(connector, self.shared.cluster_id, wait),
+            ask_hash: periodic::over_the_peer_port(connector, self.shared.cluster_id, wait),
             request_timeout: wait,
         }
     }
@@ -447,7 +447,7 @@ impl Base<'_> {
     /// With `--experimental-corrupt-check-time` or the check of compactions.
     fn corruption(&self, thread: &ArbiterHandle, checker: HashChecker) {
         let config = self.config;
-        let intervals = corruption::Intervals {
+        let intervals = periodic::Intervals {
             store: Some(config.experimental_corrupt_check_time).filter(|time| !time.is_zero()),
             compactions: config
                 .experimental_compact_hash_check_enabled

@@ -27,6 +27,9 @@ pub const BUGS: &[Bug] = &[
     Bug::RenewalWaitsForApply,
     Bug::WithoutSelfJoin,
     Bug::FounderServesAlone,
+    Bug::FailedFetchIgnored,
+    Bug::DivergenceNotMarked,
+    Bug::DivergedStoreSalvaged,
 ];
 
 /// What is wrong.
@@ -84,4 +87,20 @@ pub enum Bug {
     WithoutSelfJoin,
     /// A founder serves clients before a majority of the seeds vote.
     FounderServesAlone,
+    /// A repair goes on waiting for a donor that has refused.
+    FailedFetchIgnored,
+    /// A repair does not record that the store was outvoted, so a restart serves it again.
+    DivergenceNotMarked,
+    /// A repair takes an outvoted store for a corrupt one, and salvages it.
+    DivergedStoreSalvaged,
+}
+
+impl Bug {
+    /// Whether one member stores another value for one put, and no random fault occurs.
+    pub fn plants_difference(self) -> bool {
+        matches!(
+            self,
+            Bug::AppliedOtherwise | Bug::DivergenceNotMarked | Bug::DivergedStoreSalvaged
+        )
+    }
 }

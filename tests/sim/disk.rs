@@ -264,6 +264,7 @@ pub struct Engine {
     /// For each part of the saved index, how many batches there were at its end.
     ends: Mutex<Vec<usize>>,
     pub failure: OnceLock<BackendError>,
+    pub bad_page: OnceLock<BackendError>,
 }
 
 impl Engine {
@@ -377,6 +378,10 @@ impl Backend for Engine {
 
     fn failure(&self) -> Option<BackendError> {
         self.failure.get().cloned()
+    }
+
+    fn flaw(&self) -> Option<BackendError> {
+        self.bad_page.get().cloned()
     }
 
     fn parts(&self) -> Vec<Part> {

@@ -258,6 +258,14 @@ fn a_planted_difference_is_told_within_a_second_and_heals() {
 }
 
 #[test]
+fn mistakes_of_a_repair_are_found() {
+    finds(Bug::FailedFetchIgnored, DAMAGE_FROM, |_| true, &["liveness"]);
+    for bug in [Bug::DivergenceNotMarked, Bug::DivergedStoreSalvaged] {
+        finds(bug, DAMAGE_FROM, |_| true, &["machine", "wrong read", "agreement"]);
+    }
+}
+
+#[test]
 fn a_cut_log_that_is_trusted_is_found() {
     let kinds = ["leader completeness", "log matching", "election safety", "lost write"];
     finds(Bug::CutLogTrusted, DAMAGE_FROM, |plan| !plan.snapshots && !plan.churn, &kinds);

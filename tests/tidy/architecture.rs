@@ -1,4 +1,4 @@
-//! Keeps the sections "Actors" and "Locks" of ARCHITECTURE.md true to the code.
+//! Keeps ARCHITECTURE.md and docs/decisions/locks.md true to the code.
 
 use super::{names, nothing, root, rust, shipped};
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::path::Path;
 type Sources = BTreeMap<String, String>;
 
 const ACTORS: &str = "## Actors";
-const LOCKS: &str = "### Locks";
+const LOCKS: &str = "# Locks";
 const LOCK_TYPES: [&str; 3] = ["Mutex", "RwLock", "Condvar"];
 /// `Restartable` actors run inside `Supervised`, which has no mailbox but theirs.
 const ACTOR_IMPLS: [&str; 2] = ["Actor for ", "Restartable for "];
@@ -159,14 +159,15 @@ fn evaluate(expression: &str, sources: &Sources) -> Option<u64> {
 fn errors(doc: &str, sources: &Sources) -> Vec<String> {
     let text = [section(doc, ACTORS), section(doc, LOCKS)].concat();
     let mut errors = [lock_errors(doc, sources), actor_errors(doc, sources)].concat();
-    errors.extend(path_errors(&text, sources));
+    errors.extend(path_errors(doc, sources));
     errors.extend(constant_errors(&text, sources));
-    errors.iter().map(|error| format!("ARCHITECTURE.md: {error}")).collect()
+    errors
 }
 
 #[test]
 fn architecture_lists_the_locks_actors_and_bounds_of_the_code() {
-    let doc = std::fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
+    let read = |page| std::fs::read_to_string(root().join(page)).unwrap();
+    let doc = ["ARCHITECTURE.md", "docs/decisions/locks.md"].map(read).join("\n");
     nothing(errors(&doc, &shipped(&rust())));
 }
 
@@ -174,7 +175,7 @@ fn architecture_lists_the_locks_actors_and_bounds_of_the_code() {
 fn architecture_check_reports_each_kind_of_difference() {
     let doc = "\n## Actors\n| Receiver | Bound |\n|---|---|\n\
                | Hub, Keeper | 4,096 events (`EVENTS_MAX`); 3 KiB of them (`BYTES_MAX`) |\n\
-               | WAL thread | |\n### Locks\n`src/{a,b}.rs`, `crates/c/`\n";
+               | WAL thread | |\n# Locks\n`src/{a,b}.rs`, `crates/c/`\n";
     let files = [
         ("src/a.rs", "Mutex\nimpl Actor for Hub {\nconst EVENTS_MAX: usize = 1 << 12;"),
         ("src/b.rs", "RwLock\nimpl Restartable for Keeper {"),

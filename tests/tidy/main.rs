@@ -2,6 +2,7 @@
 //! where libraries and clocks may be used, and what must appear nowhere.
 
 mod architecture;
+mod imports;
 
 use rusd_config::flags::{Effect, FLAGS};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +26,10 @@ const LAYERS: &[(&str, &[&str])] = &[
             "actors",
         ],
     ),
-    ("crates/state/src/", &["replica", "apply", "auth", "lease"]),
+    (
+        "crates/state/src/",
+        &["deprecated", "repair", "replica", "consistency", "apply", "auth", "lease"],
+    ),
 ];
 /// Libraries, and the only places that may name them. The list guards the manifests as well.
 const CRATES: &[(&str, &[&str])] = &[

@@ -1,7 +1,8 @@
-//! RawNode with etcd's settings: what to save, what to send and what to apply, in that order.
+//! The raft crate's `RawNode` with etcd's settings, and the corrections that mixed clusters need.
+//! `ready.rs` takes its output.
 
 use crate::log::{Archive, Log, LogStart};
-use crate::persist::Saving;
+use crate::persist::PendingWrites;
 use crate::probes::Probes;
 use crate::validate::{self, Refused};
 use bytes::Bytes;
@@ -14,7 +15,6 @@ use rusd_base::ids::MemberId;
 use rusd_base::limits;
 use rusd_pb::raftpb::{
     ConfChange, ConfChangeV2, ConfState, Entry, EntryType, HardState, Message, MessageType,
-    Snapshot,
 };
 
 /// Ticks from when a leader's process is known to have ended to the first campaign: by then the
@@ -37,8 +37,9 @@ pub struct Settings {
     pub applied: u64,
 }
 
+/// A member's role in Raft, its leader and its commit index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct NodeStatus {
     pub term: u64,
     /// 0 when there is none.
     pub leader: MemberId,
@@ -49,26 +50,6 @@ pub struct Standing {
     pub committed: u64,
 }
 
-/// One round of work, which [`Driver::turn`] does in the one safe order.
-#[derive(Debug, Default)]
-pub(super) struct Work {
-    pub(super) number: u64,
-    pub(super) term: u64,
-    /// From the leader, of what it has released of its log.
-    pub(super) snapshot: Option<Snapshot>,
-    pub(super) entries: Vec<Entry>,
-    /// There are entries, a vote or a term that must be on disk before `later` leaves.
-    pub(super) must_save: bool,
-    /// May leave before the save.
-    pub(super) messages: Vec<Message>,
-    /// May not.
-    pub(super) later: Vec<Message>,
-    /// Answers to read-index rounds: (context, index).
-    pub(super) read_states: Vec<(u64, u64)>,
-    /// Committed and on disk before this round.
-    pub(super) committed: Vec<Entry>,
-}
-
 /// Whether this asks for a vote or a pre-vote, and has no context.
 fn is_plain_vote_request(message: &Message) -> bool {
     use MessageType::{MsgRequestPreVote, MsgRequestVote};
@@ -76,32 +57,16 @@ fn is_plain_vote_request(message: &Message) -> bool {
         && message.context.is_empty()
 }
 
-/// Whether a follower's or candidate's message says nothing that its disk has to stand by. A
-/// leader's never do: it counts itself only when its own save is over. The answer to a heartbeat of
-/// a term that is not saved yet does no harm: whoever has committed in a later term has it on the
-/// disks of a quorum, and one of those would have to answer, too. Pre-votes change nothing.
-fn leaves_early(message: &Message) -> bool {
-    matches!(
-        message.get_msg_type(),
-        MessageType::MsgHeartbeatResponse
-            | MessageType::MsgRequestPreVote
-            | MessageType::MsgRequestPreVoteResponse
-            | MessageType::MsgPropose
-            | MessageType::MsgReadIndex
-            | MessageType::MsgTransferLeader
-    )
-}
-
 /// The proposal was not taken: there is no leader, or it is being transferred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Dropped;
 
 pub struct Driver<A: Archive> {
-    raw: RawNode<Log<A>>,
+    pub(super) raw: RawNode<Log<A>>,
     member: MemberId,
-    pub(super) saving: Saving,
+    pub(super) pending: PendingWrites,
     /// The newest hard state that was handed to the disk.
-    pub(super) state_saved: HardState,
+    pub(super) written_state: HardState,
     acks_commits: bool,
     /// What [`Driver::report_refusal`] has cut off the election timeout, and has not passed yet.
     early_ticks: usize,
@@ -133,15 +98,15 @@ impl<A: Archive> Driver<A> {
             max_committed_size_per_ready: limits::RAFT_MESSAGE_BYTES_MAX,
             ..Config::default()
         };
-        let state_saved = start.hard_state;
+        let written_state = start.hard_state;
         let mut log = Log::new(archive, start);
         log.set_applied(settings.applied);
         let raw = RawNode::new(&config, log, logger)?;
         Ok(Driver {
             raw,
             member: settings.member,
-            saving: Saving::new(state_saved.term),
-            state_saved,
+            pending: PendingWrites { durable_term: written_state.term, ..PendingWrites::default() },
+            written_state,
             acks_commits: false,
             early_ticks: 0,
             peer_reads: 0,
@@ -155,10 +120,9 @@ impl<A: Archive> Driver<A> {
         self.acks_commits = true;
     }
 
-    /// Where this member stands now.
-    pub fn standing(&self) -> Standing {
+    pub fn status(&self) -> NodeStatus {
         let raft = &self.raw.raft;
-        Standing {
+        NodeStatus {
             term: raft.term,
             leader: MemberId(raft.leader_id),
             is_leader: raft.state == StateRole::Leader,
@@ -261,7 +225,7 @@ impl<A: Archive> Driver<A> {
     /// both as indexes. `NotLeader` from who cannot know, `MemberNotFound` if raft has no such
     /// member.
     pub fn progress(&self, member: MemberId) -> Result<(u64, u64), Error> {
-        if !self.standing().is_leader {
+        if !self.status().is_leader {
             return Err(Error::NotLeader);
         }
         let matched = |id: MemberId| self.raw.raft.prs().get(id.0).map(|progress| progress.matched);
@@ -270,15 +234,15 @@ impl<A: Archive> Driver<A> {
     }
 
     pub fn step(&mut self, mut message: Message) -> Result<(), Refused> {
-        let standing = self.standing();
+        let status = self.status();
         let log = &self.raw.raft.raft_log;
         let position = validate::Position {
             member: self.member,
-            term: standing.term,
+            term: status.term,
             last_index: log.last_index(),
-            committed: standing.committed,
-            leader: standing.leader,
-            is_leader: standing.is_leader,
+            committed: status.committed,
+            leader: status.leader,
+            is_leader: status.is_leader,
         };
         validate::admit(&message, position, |index| log.term(index).ok())?;
         let asks = [MessageType::MsgAppendResponse, MessageType::MsgReadIndex];
@@ -289,22 +253,22 @@ impl<A: Archive> Driver<A> {
         if self.early_ticks > 0 && is_plain_vote_request(&message) {
             return Ok(());
         }
-        if standing.is_leader && message.get_msg_type() == MessageType::MsgReadIndex {
+        if status.is_leader && message.get_msg_type() == MessageType::MsgReadIndex {
             self.number_read(&mut message);
         }
         self.fit_window(message.from);
-        if message.get_msg_type() == MessageType::MsgAppend && message.term >= standing.term {
+        if message.get_msg_type() == MessageType::MsgAppend && message.term >= status.term {
             self.leader_commit = message.commit;
         }
         let is_empty_append = message.get_msg_type() == MessageType::MsgAppend
             && message.entries.is_empty()
-            && (message.term, message.from) == (standing.term, standing.leader.0);
+            && (message.term, message.from) == (status.term, status.leader.0);
         let probed = self.probes.take_response(&message) && !message.reject;
         let probed = probed.then_some(message.from);
         // The crate's own errors here (an unknown peer's response, a dropped proposal) change
         // nothing; the sender retries as it would after a lost message.
         let _ = self.raw.step(message);
-        let has_committed = self.raw.raft.raft_log.committed > standing.committed;
+        let has_committed = self.raw.raft.raft_log.committed > status.committed;
         if is_empty_append && has_committed && !self.acks_commits {
             self.drop_commit_ack();
         }
@@ -324,9 +288,9 @@ impl<A: Archive> Driver<A> {
             && raft.prs().get(peer).is_some_and(|progress| progress.state == ProgressState::Probe)
     }
 
-    /// Makes the context of a peer's read index unique, by a number that [`Driver::work`] takes off
-    /// the response. The crate tells heartbeats apart by that context, and etcd 3.5.17 repeats it
-    /// when it retries: a late response to the first heartbeat would confirm every read in between
+    /// Makes the context of a peer's read index unique, by a number that is taken off the response.
+    /// The crate tells heartbeats apart by that context, and etcd 3.5.17 repeats it when it
+    /// retries: a late response to the first heartbeat would confirm every read in between
     /// (etcd#20418).
     fn number_read(&mut self, request: &mut Message) {
         self.peer_reads += 1;
@@ -404,7 +368,7 @@ impl<A: Archive> Driver<A> {
     /// Hands leadership to another voter once its log is as long as this member's; given up after
     /// an election timeout. Nothing if this member does not lead or `to` is no voter.
     pub fn transfer_leader(&mut self, to: MemberId) {
-        if self.standing().is_leader {
+        if self.status().is_leader {
             self.raw.transfer_leader(to.0);
         }
     }
@@ -455,11 +419,11 @@ impl<A: Archive> Driver<A> {
         if self.leads_from_outside() {
             return false;
         }
-        let standing = self.standing();
-        if !standing.is_leader {
-            return standing.leader.0 != 0;
+        let status = self.status();
+        if !status.is_leader {
+            return status.leader.0 != 0;
         }
-        self.raw.raft.raft_log.term(standing.committed).is_ok_and(|term| term == standing.term)
+        self.raw.raft.raft_log.term(status.committed).is_ok_and(|term| term == status.term)
     }
 
     /// A snapshot has reached the peer, or not.
@@ -530,93 +494,23 @@ impl<A: Archive> Driver<A> {
         self.raw.mut_store().set_floor(floor)
     }
 
-    /// The next round of work, if there is any. Raft goes on as if it were done, but for what waits
-    /// for [`Driver::persisted`].
-    pub(super) fn work(&mut self) -> Option<Work> {
-        if !self.raw.has_ready() {
-            return None;
-        }
-        let mut ready = self.raw.ready();
-        let (mut messages, mut later) = (ready.take_messages(), ready.take_persisted_messages());
-        for message in messages.iter_mut().chain(&mut later) {
-            if is_plain_vote_request(message) {
-                message.context = Bytes::from_static(EARLY_VOTE_CONTEXT);
-            } else if message.get_msg_type() == MessageType::MsgReadIndexResp {
-                for entry in &mut message.entries {
-                    entry.data.truncate(entry.data.len().saturating_sub(size_of::<u64>()));
-                }
-            } else if message.get_msg_type() == MessageType::MsgAppend
-                && self.is_probing(message.to)
-            {
-                self.probes.send(message);
+    /// Adapts a message of the raft crate before it is sent.
+    pub(super) fn prepare_message(&mut self, message: &mut Message) {
+        if is_plain_vote_request(message) {
+            message.context = Bytes::from_static(EARLY_VOTE_CONTEXT);
+        } else if message.get_msg_type() == MessageType::MsgReadIndexResp {
+            for entry in &mut message.entries {
+                entry.data.truncate(entry.data.len().saturating_sub(size_of::<u64>()));
             }
+        } else if message.get_msg_type() == MessageType::MsgAppend && self.is_probing(message.to) {
+            self.probes.send(message);
         }
-        let term = self.raw.raft.term;
-        if term > self.saving.term {
-            // Only who votes alone leads before its term is on disk. After a power cut it would
-            // lead in it once more, with other entries than a learner has got.
-            later.splice(..0, messages.drain(..));
-        }
-        messages.extend(later.extract_if(.., |message| leaves_early(message)));
-        let snapshot = Some(ready.snapshot()).filter(|snapshot| !snapshot.is_empty()).cloned();
-        let entries = ready.take_entries();
-        let log = self.raw.mut_store();
-        if let Some(snapshot) = &snapshot {
-            log.restart(snapshot.get_metadata());
-        }
-        log.append(&entries);
-        if let Some(hard_state) = ready.hs() {
-            log.set_hard_state(*hard_state);
-        }
-        let work = Work {
-            number: ready.number(),
-            term,
-            must_save: ready.must_sync(),
-            snapshot,
-            entries,
-            messages,
-            later,
-            read_states: ready
-                .take_read_states()
-                .into_iter()
-                .filter_map(|state| {
-                    let context: [u8; 8] = state.request_ctx.try_into().ok()?;
-                    Some((u64::from_be_bytes(context), state.index))
-                })
-                .collect(),
-            committed: ready.take_committed_entries(),
-        };
-        self.raw.advance_append_async(ready);
-        Some(work)
-    }
-
-    /// What the rounds up to this one had to save is on disk.
-    pub(super) fn persisted(&mut self, number: u64) {
-        self.raw.on_persist_ready(number);
-    }
-
-    /// The machine's state is that of a snapshot.
-    pub(super) fn skip_to(&mut self, index: u64) {
-        self.raw.advance_apply_to(index);
     }
 
     /// Whether entries are on their way to the disk.
     pub(super) fn is_saving(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         log.persisted < log.last_index()
-    }
-
-    /// The hard state that may be written down now, with the newest commit index up to which the
-    /// disk was handed everything. Raft knows of a later one as soon as the message is there that
-    /// brings the entries, or the snapshot: written before those it would commit what the log has
-    /// in their place, or nothing.
-    pub(super) fn hard_state(&self) -> HardState {
-        let (log, mut hard_state) = (&self.raw.raft.raft_log, self.raw.store().hard_state());
-        hard_state.commit = match log.unstable.snapshot {
-            None => log.committed.min(log.unstable.offset - 1),
-            Some(_) => self.state_saved.commit,
-        };
-        hard_state
     }
 
     /// Sets the ticks without a leader after which this member campaigns; raft draws them itself,

@@ -3,7 +3,7 @@
 //! leader that was paused or cut off believes in itself until messages tell it better, while its
 //! successor may have renewed the lease.
 
-use crate::driver::Standing;
+use crate::driver::NodeStatus;
 use bytes::Bytes;
 use std::time::{Duration, Instant};
 
@@ -32,8 +32,8 @@ impl LeaderOnly {
 
     /// Starts a round if something waits and none is in flight: raft must then be asked for a read
     /// index under `context`. Drops what is not for this leadership.
-    pub fn ask(&mut self, standing: Standing, now: Instant, context: u64) -> bool {
-        let current = |term: u64| standing.is_leader && standing.term == term;
+    pub fn ask(&mut self, status: NodeStatus, now: Instant, context: u64) -> bool {
+        let current = |term: u64| status.is_leader && status.term == term;
         if let Some(round) = &self.round
             && (!current(round.term) || now.duration_since(round.asked_at) >= ROUND_TIMEOUT)
         {
@@ -45,12 +45,12 @@ impl LeaderOnly {
         }
         let before = self.waiting.len();
         self.waiting.retain(|(term, _)| current(*term));
-        note_dropped(before - self.waiting.len(), standing.term);
+        note_dropped(before - self.waiting.len(), status.term);
         if self.waiting.is_empty() || self.round.is_some() {
             return false;
         }
         let payloads = self.waiting.drain(..).map(|(_, payload)| payload).collect();
-        self.round = Some(Round { context, term: standing.term, asked_at: now, payloads });
+        self.round = Some(Round { context, term: status.term, asked_at: now, payloads });
         true
     }
 
@@ -60,11 +60,11 @@ impl LeaderOnly {
     }
 
     /// A quorum has answered the round of `context`: what may be proposed now, in this call.
-    pub fn confirmed(&mut self, context: u64, standing: Standing) -> Vec<Bytes> {
+    pub fn confirmed(&mut self, context: u64, status: NodeStatus) -> Vec<Bytes> {
         let Some(round) = self.round.take_if(|round| round.context == context) else {
             return Vec::new();
         };
-        if !standing.is_leader || standing.term != round.term {
+        if !status.is_leader || status.term != round.term {
             note_dropped(round.payloads.len(), round.term);
             return Vec::new();
         }
@@ -82,8 +82,8 @@ fn note_dropped(count: usize, term: u64) {
 mod tests {
     use super::*;
 
-    fn leading(term: u64) -> Standing {
-        Standing { term, is_leader: true, ..Standing::default() }
+    fn leading(term: u64) -> NodeStatus {
+        NodeStatus { term, is_leader: true, ..NodeStatus::default() }
     }
 
     #[test]
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn another_term_a_lost_leadership_and_a_lost_round_drop_it() {
         let (mut held, now) = (LeaderOnly::default(), Instant::now());
-        let follower = Standing { is_leader: false, ..leading(5) };
+        let follower = NodeStatus { is_leader: false, ..leading(5) };
         held.push(5, vec!["a".into()]);
         assert!(!held.ask(follower, now, 1) && held.is_idle());
         held.push(5, vec!["a".into()]);

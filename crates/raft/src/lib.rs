@@ -1,10 +1,13 @@
 //! Consensus: a driver around the raft crate's `RawNode`, with etcd's settings. It takes messages,
-//! proposals and ticks, and returns what to persist, send and apply.
+//! proposals and ticks, and returns what to persist, send and apply. Start at [`node`].
 //!
 //! It never does I/O or reads a clock, so that the simulation can run it unchanged.
 
 pub mod bootstrap;
+#[doc(hidden)]
+pub mod deprecated;
 pub mod driver;
+pub mod effect;
 pub mod leader_only;
 pub mod log;
 pub mod node;

@@ -1,7 +1,7 @@
-//! What a member decides around raft's turns: which proposals it takes and when they go, who waits
-//! for a read index, when to let another lead, what the store is told. Requests come in as values,
-//! [`Deed`]s go out; the disk and the way to peers are an [`Outside`]. RaftActor drives it, and the
-//! simulation.
+//! A member's Raft node: it batches proposals and reads, and keeps to the member's lifecycle.
+//!
+//! Like the raft crate's `RawNode`, it takes requests, messages and ticks as values, and
+//! [`RaftNode::ready`] returns what to do. RaftActor runs it, in the server and in the simulation.
 
 mod apply_backlog;
 mod batching;
@@ -11,11 +11,12 @@ mod log_loss;
 mod role;
 mod stalls;
 
-use crate::driver::{Driver, Standing};
+use crate::driver::{Driver, NodeStatus};
+use crate::effect::{CommittedBatch, RaftEffect, StoreWork};
 use crate::leader_only::LeaderOnly;
 use crate::log::Archive;
 use crate::reads::Reads;
-use crate::ready::World;
+use crate::ready::ReadyOutput;
 use crate::snapshot_transfers::Sending;
 use crate::validate::Refused;
 use apply_backlog::ApplyBacklog;
@@ -28,97 +29,57 @@ use role::Departure;
 use rusd_base::ids::MemberId;
 use rusd_base::limits;
 use rusd_cluster::lifecycle::Lifecycle;
-use rusd_pb::raftpb::{Entry, EntryType, HardState, Message, MessageType, Snapshot};
+use rusd_pb::raftpb::{Entry, EntryType, Message, MessageType};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 pub use log_loss::Acknowledged;
 
-/// An idle member writes its newest commit index down within this time.
+/// An idle member persists its newest commit index within this time.
 const COMMIT_WRITE_DELAY: Duration = Duration::from_millis(100);
 
 /// etcd's default for `--election-timeout`.
 const ELECTION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 
-/// What raft's work is done to, and what the node asks of it.
-pub trait Outside: World {
-    /// Since when the disk has been at work; `None` if it has nothing to do.
-    fn busy_since(&mut self) -> Option<Instant>;
-
-    /// A number that nobody has drawn before.
-    fn draw(&mut self) -> u64;
-}
-
-/// Committed entries in the order of the log, and who waits for them or for later ones.
-pub struct Apply<W> {
-    pub waiters: Vec<(u64, W)>,
-    pub entries: Vec<Entry>,
-    /// Of this member when raft handed them over.
-    pub standing: Standing,
-}
-
-/// What the store is told, in the order of the log.
-pub enum StoreWork<W> {
-    Apply(Apply<W>),
-    /// A leader's snapshot is written down, and its database is in its file: it takes the place of
-    /// all that was applied. Entries that follow it come after this.
-    Install(Snapshot),
-    /// A member is to have a snapshot, in this message.
-    Send(Box<Message>),
-}
-
-/// One entry to propose; who waits for its outcome is answered by the store.
+/// One entry to propose.
 pub struct Proposal<W> {
+    /// The request ID in `data`, by which the store finds the waiter.
     pub id: u64,
     pub data: Bytes,
-    /// `None` if nobody waits.
     pub waiter: Option<W>,
 }
 
-/// What there is to do, in this order.
-pub enum Deed<W, R> {
-    /// The member has another [`RaftNode::standing`]; this is the one before.
-    Stands(Standing),
-    Tell(StoreWork<W>),
-    /// Everything that was committed when they asked lies at or below this index.
-    ReadAt(u64, Vec<R>),
-    /// The leader they waited for has gone.
-    LeaderChanged(Vec<R>),
-    /// What they proposed was not taken.
-    Dropped(Vec<W>),
-}
-
-/// Tells of a caller whether it has cancelled its call or run out of time.
-pub struct Gone<W, R> {
+/// Tells whether a waiter's call was cancelled or has timed out.
+pub struct Cancellation<W, R> {
     pub proposer: fn(&W) -> bool,
     pub reader: fn(&R) -> bool,
 }
 
-/// See the module. `W` waits for entries, `R` for read indexes.
+/// See the module. `W` waits for a proposal's result, and `R` for a read index.
 pub struct RaftNode<A: Archive, W, R> {
-    /// Raft, for what it is only told or asked.
     pub driver: Driver<A>,
-    gone: Gone<W, R>,
-    standing: Standing,
+    is_cancelled: Cancellation<W, R>,
+    /// As of the last [`RaftEffect::PublishStatus`].
+    status: NodeStatus,
     proposals: VecDeque<Proposal<W>>,
     batching: ProposalBatching,
     changes: Changes<W>,
     forwarded: Forwarded,
-    /// Who waits for entries that are proposed and not yet handed to the store.
-    registered: Vec<(u64, W)>,
+    /// The waiters of proposed entries, which go to the store with the next committed batch.
+    proposed_waiters: Vec<(u64, W)>,
     reads: Reads<R>,
     leader_only: LeaderOnly,
     /// Index of the newest snapshot that came from a leader.
     installed: u64,
-    /// Messages that are to leave with a snapshot.
-    wanted: Vec<Message>,
-    sending: Sending,
+    /// Messages that still need a snapshot from the store.
+    snapshot_messages: Vec<Message>,
+    snapshot_transfers: Sending,
     last_write: Instant,
     /// In which term, and when, this member last gave up leading because of its disk.
     handed_over: Option<(u64, Instant)>,
     election_timeout: Duration,
     /// As last set from outside. [`RaftNode::role`] adds what the node itself knows.
-    lifecycle: Lifecycle,
+    pub(crate) lifecycle: Lifecycle,
     departure: Departure,
     /// Leadership transfers that were begun because the role forbids leading.
     transfers: usize,
@@ -129,58 +90,23 @@ pub struct RaftNode<A: Archive, W, R> {
     backlog: ApplyBacklog,
 }
 
-/// Keeps back the messages that are to leave with a snapshot.
-struct Sorted<'a, O> {
-    outside: &'a mut O,
-    wanted: &'a mut Vec<Message>,
-    wrote: bool,
-}
-
-impl<O: World> World for Sorted<'_, O> {
-    fn send(&mut self, mut messages: Vec<Message>) {
-        let wants = |message: &mut Message| message.get_msg_type() == MessageType::MsgSnapshot;
-        self.wanted.extend(messages.extract_if(.., wants));
-        if !messages.is_empty() {
-            self.outside.send(messages);
-        }
-    }
-
-    fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), String> {
-        self.outside.save_snapshot(snapshot)
-    }
-
-    fn save(
-        &mut self,
-        number: u64,
-        hard_state: Option<&HardState>,
-        entries: &[Entry],
-    ) -> Result<bool, String> {
-        self.wrote = true;
-        self.outside.save(number, hard_state, entries)
-    }
-
-    fn sync(&mut self) -> Result<(), String> {
-        self.outside.sync()
-    }
-}
-
 impl<A: Archive, W, R> RaftNode<A, W, R> {
-    /// Takes a recovered driver over.
-    pub fn new(driver: Driver<A>, gone: Gone<W, R>, now: Instant) -> RaftNode<A, W, R> {
+    /// Takes over a recovered driver.
+    pub fn new(driver: Driver<A>, is_cancelled: Cancellation<W, R>, now: Instant) -> Self {
         RaftNode {
             driver,
-            gone,
-            standing: Standing::default(),
+            is_cancelled,
+            status: NodeStatus::default(),
             proposals: VecDeque::new(),
             batching: ProposalBatching::default(),
             changes: Changes::default(),
             forwarded: Forwarded::default(),
-            registered: Vec::new(),
+            proposed_waiters: Vec::new(),
             reads: Reads::default(),
             leader_only: LeaderOnly::default(),
             installed: 0,
-            wanted: Vec::new(),
-            sending: Sending::default(),
+            snapshot_messages: Vec::new(),
+            snapshot_transfers: Sending::default(),
             last_write: now,
             handed_over: None,
             election_timeout: ELECTION_TIMEOUT_DEFAULT,
@@ -201,9 +127,9 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         self
     }
 
-    /// Where the member stands, as the newest [`Deed::Stands`] has said.
-    pub fn standing(&self) -> Standing {
-        self.standing
+    /// The status as of the last [`RaftEffect::PublishStatus`].
+    pub fn status(&self) -> NodeStatus {
+        self.status
     }
 
     /// The only voter need not wait for its election timeout.
@@ -213,11 +139,11 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         }
     }
 
-    /// Takes an entry to propose. It comes back if too many wait already, or if the store is too
-    /// far behind, which has applied everything up to `applied`.
+    /// Queues a proposal. Returns it if the queue is full, or if the store, which is at index
+    /// `applied`, is too far behind.
     pub fn propose(&mut self, proposal: Proposal<W>, applied: u64) -> Result<(), Proposal<W>> {
         // Entries that wait for a slow disk are no backlog of the store.
-        if self.standing.committed.min(self.driver.persisted_index())
+        if self.status.committed.min(self.driver.persisted_index())
             > applied + limits::APPLY_GAP_MAX
             || self.proposals.len() >= limits::PROPOSALS_PENDING_MAX
         {
@@ -227,7 +153,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         Ok(())
     }
 
-    /// Somebody wants a read index. Comes back if too many wait already.
+    /// Queues a request for a read index. Returns it if the queue is full.
     pub fn read_index(&mut self, reader: R) -> Result<(), R> {
         if self.reads.waiting() >= limits::PROPOSALS_PENDING_MAX {
             return Err(reader);
@@ -236,7 +162,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         Ok(())
     }
 
-    /// Takes what may be proposed only while this member leads in `term`; it is dropped otherwise.
+    /// Queues entries that are dropped unless a quorum confirms that this member leads in `term`.
     pub fn propose_as_leader(&mut self, term: u64, payloads: Vec<Bytes>) {
         self.leader_only.push(term, payloads);
     }
@@ -264,120 +190,137 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         }
     }
 
-    /// One heartbeat interval has passed. Whether read indexes have to be asked for again. After an
-    /// error the member must stop.
-    pub fn tick(&mut self, now: Instant, outside: &mut impl Outside) -> Result<bool, String> {
+    /// Counts one heartbeat interval. `busy_since` is when the WAL's current write began. After an
+    /// error the member must exit.
+    pub fn on_tick(
+        &mut self,
+        now: Instant,
+        busy_since: Option<Instant>,
+    ) -> Result<Vec<RaftEffect<W, R>>, String> {
         self.tick_log_loss()?;
         self.advance(1);
         self.forwarded.tick(self.driver.election_ticks());
-        let asks_again = self.reads.retry(now);
-        let stall = outside.busy_since().map(|since| now.saturating_duration_since(since));
-        self.check_stall(now, stall.unwrap_or_default());
+        let mut effects =
+            Vec::from_iter(self.reads.retry(now).then_some(RaftEffect::CountSlowRead));
+        self.check_stall(now, now.saturating_duration_since(busy_since.unwrap_or(now)));
         if now.saturating_duration_since(self.last_write) >= COMMIT_WRITE_DELAY
-            && self.driver.save_commit(outside)?
+            && let Some(append) = self.driver.persist_new_commit()
         {
+            effects.push(append);
             self.last_write = now;
         }
-        Ok(asks_again)
+        Ok(effects)
     }
 
-    /// Forgets who waits in vain while nothing commits.
+    /// Drops the waiters of cancelled calls, which would pile up while nothing commits.
     pub fn sweep(&mut self) {
-        self.registered.retain(|(_, waiter)| !(self.gone.proposer)(waiter));
+        self.proposed_waiters.retain(|(_, waiter)| !(self.is_cancelled.proposer)(waiter));
         self.forget_abandoned_changes();
     }
 
-    /// What raft's turns up to this number had to save is on disk; there may be another turn now.
-    pub fn saved(&mut self, number: u64, outside: &mut impl Outside) {
-        let mut sorted = Sorted { outside, wanted: &mut self.wanted, wrote: false };
-        self.driver.saved(number, &mut sorted);
+    /// Records that the Readys up to `number` are durable. [`RaftNode::ready`] may now have more.
+    pub fn on_persisted(&mut self, number: u64) -> Vec<RaftEffect<W, R>> {
+        let mut effects = Vec::from_iter(self.driver.on_persisted(number));
+        self.hold_snapshot_messages(&mut effects);
         self.batching.record_write_end();
+        effects
     }
 
-    /// Hands what has gathered to raft and does its next turn. What comes of it is to be done
-    /// before the next call; `None` if there is nothing left to do until something comes in. The
-    /// store has applied everything up to `applied`. The error is the disk's; the member must stop.
-    pub fn turn(
+    /// Passes the queued requests to Raft, and returns the next effects, in the order that
+    /// `ready.rs` explains. `None` if there is nothing to do until the next input.
+    ///
+    /// The store is at index `applied`, and the WAL's current write began at `busy_since`.
+    /// `unique_id` must never repeat a number, also after a restart.
+    pub fn ready(
         &mut self,
         now: Instant,
         applied: u64,
-        outside: &mut impl Outside,
-    ) -> Result<Option<Vec<Deed<W, R>>>, String> {
-        let mut deeds = Vec::new();
+        busy_since: Option<Instant>,
+        unique_id: impl FnMut() -> u64,
+    ) -> Option<Vec<RaftEffect<W, R>>> {
+        let mut effects = Vec::new();
         self.applied(applied);
         self.track_lag(now);
-        // IMPORTANT: a new commit index or role is published before any message tells a peer of it.
-        // Otherwise a follower could answer a client, whose next call finds the leader unaware.
-        self.follow_standing(&mut deeds);
-        if !deeds.is_empty() {
-            return Ok(Some(deeds));
+        // IMPORTANT: before any message can tell a peer of a new commit index or role.
+        self.update_status(&mut effects);
+        if !effects.is_empty() {
+            return Some(effects);
         }
-        self.hand_on_forwarded();
+        self.propose_forwarded();
         // What a stalled follower held back would take effect long after its caller has moved on.
-        let must_forward = self.is_stalled && !self.standing.is_leader;
-        if self.batching.may_propose(now, outside.busy_since(), self.standing.is_alone)
-            || must_forward
-        {
-            self.hand_on_change(&mut deeds);
-            self.hand_on_proposals(&mut deeds);
+        let must_forward = self.is_stalled && !self.status.is_leader;
+        if self.batching.may_propose(now, busy_since, self.status.is_alone) || must_forward {
+            self.propose_change(&mut effects);
+            self.propose_batch(&mut effects);
         }
-        self.ask_for_index(now, outside);
-        let mut sorted = Sorted { outside, wanted: &mut self.wanted, wrote: false };
-        let turn = self.driver.turn(&mut sorted)?;
-        if sorted.wrote {
+        self.request_read_indexes(now, unique_id);
+        let output = self.driver.process_ready(&mut effects);
+        if effects.iter().any(|effect| matches!(effect, RaftEffect::Append { .. })) {
             self.last_write = now;
         }
-        for message in std::mem::take(&mut self.wanted) {
-            if self.sending.begin() {
-                deeds.push(Deed::Tell(StoreWork::Send(Box::new(message))));
+        self.hold_snapshot_messages(&mut effects);
+        for message in std::mem::take(&mut self.snapshot_messages) {
+            if self.snapshot_transfers.begin() {
+                effects.push(RaftEffect::ToStore(StoreWork::Send(Box::new(message))));
             } else {
                 self.driver.report_snapshot(MemberId(message.to), false);
             }
         }
-        // IMPORTANT: before entries of its term, so that whoever applies the empty entry of our
-        // term is told that we lead.
-        self.follow_standing(&mut deeds);
-        let Some(turn) = turn else { return Ok((!deeds.is_empty()).then_some(deeds)) };
-        if let Some(snapshot) = turn.snapshot {
-            // What was on its way to raft from the store is in it.
+        // IMPORTANT: before the entries, so that the store knows that this member leads when it
+        // applies the first entry of its term.
+        self.update_status(&mut effects);
+        let Some(output) = output else { return (!effects.is_empty()).then_some(effects) };
+        self.release(output, &mut effects);
+        Some(effects)
+    }
+
+    /// Passes what is committed to the store, and confirmed read indexes to their readers.
+    fn release(&mut self, output: ReadyOutput, effects: &mut Vec<RaftEffect<W, R>>) {
+        let ReadyOutput { snapshot, committed: entries, read_states } = output;
+        if let Some(snapshot) = snapshot {
+            // It includes the membership changes that the store has yet to report.
             self.installed = snapshot.get_metadata().index;
-            self.changes.untaken.clear();
-            deeds.push(Deed::Tell(StoreWork::Install(snapshot)));
+            self.changes.unapplied.clear();
+            effects.push(RaftEffect::ToStore(StoreWork::Install(snapshot)));
         }
-        let entries = turn.committed;
         if !entries.is_empty() {
             let is_change = |e: &&Entry| e.entry_type != EntryType::EntryNormal as i32;
-            self.changes.untaken.extend(entries.iter().filter(is_change).map(|e| e.index));
+            self.changes.unapplied.extend(entries.iter().filter(is_change).map(|e| e.index));
             self.backlog.push(&entries);
-            let waiters = std::mem::take(&mut self.registered);
-            let apply = Apply { waiters, entries, standing: self.standing };
-            deeds.push(Deed::Tell(StoreWork::Apply(apply)));
+            let waiters = std::mem::take(&mut self.proposed_waiters);
+            let batch = CommittedBatch { waiters, entries, standing: self.status };
+            effects.push(RaftEffect::ToStore(StoreWork::Apply(batch)));
         }
-        for (context, index) in turn.read_states {
+        for (context, index) in read_states {
             let readers = self.reads.answered(context);
-            if !readers.is_empty() {
-                deeds.push(Deed::ReadAt(index, readers));
-            }
-            let payloads = self.leader_only.confirmed(context, self.driver.standing());
+            effects.extend((!readers.is_empty()).then_some(RaftEffect::ReadIndex(index, readers)));
+            let payloads = self.leader_only.confirmed(context, self.driver.status());
             if !payloads.is_empty() {
-                // A refusal is as good as a lost proposal: whoever asked asks again.
+                // If Raft drops them, their proposer repeats them.
                 let _ = self.driver.propose(payloads);
             }
         }
-        Ok(Some(deeds))
     }
 
-    /// Tells raft what the store has applied, up to the first change of members that it has not
-    /// taken.
+    /// Takes the messages that need a snapshot out of `effects`: the store sends those.
+    fn hold_snapshot_messages(&mut self, effects: &mut Vec<RaftEffect<W, R>>) {
+        effects.retain_mut(|effect| {
+            let RaftEffect::Send(messages) = effect else { return true };
+            let is_snapshot = |it: &mut Message| it.get_msg_type() == MessageType::MsgSnapshot;
+            self.snapshot_messages.extend(messages.extract_if(.., is_snapshot));
+            !messages.is_empty()
+        });
+    }
+
+    /// Tells Raft what the store has applied, up to the first membership change that Raft has not.
     pub fn applied(&mut self, applied: u64) {
         self.backlog.applied(applied);
-        let first = self.changes.untaken.front();
+        let first = self.changes.unapplied.front();
         self.driver.applied(first.map_or(applied, |first| applied.min(first - 1)));
     }
 
-    fn hand_on_proposals(&mut self, deeds: &mut Vec<Deed<W, R>>) {
-        // They wait for an election, and for the end of a hand-over: raft would drop them. Its own
-        // word counts: the standing is that of the last turn.
+    fn propose_batch(&mut self, effects: &mut Vec<RaftEffect<W, R>>) {
+        // Without a leader, or during a leadership transfer, Raft would drop them.
         if self.proposals.is_empty() || !self.driver.takes_proposals() {
             return;
         }
@@ -390,50 +333,42 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         let fit = fit.count();
         let (mut payloads, mut waiters) = (Vec::with_capacity(fit), Vec::with_capacity(fit));
         for proposal in self.proposals.drain(..fit) {
-            if proposal.waiter.as_ref().is_some_and(self.gone.proposer) {
-                continue;
+            if !proposal.waiter.as_ref().is_some_and(self.is_cancelled.proposer) {
+                payloads.push(proposal.data);
+                waiters.extend(proposal.waiter.map(|waiter| (proposal.id, waiter)));
             }
-            payloads.push(proposal.data);
-            waiters.extend(proposal.waiter.map(|waiter| (proposal.id, waiter)));
         }
         if payloads.is_empty() {
             return;
         }
         self.batching.record_batch(payloads.iter().map(Bytes::len).sum());
-        match self.driver.propose(payloads) {
-            Ok(()) => self.registered.extend(waiters),
-            Err(_) => deeds.push(Deed::Dropped(waiters.into_iter().map(|(_, w)| w).collect())),
+        if self.driver.propose(payloads).is_ok() {
+            return self.proposed_waiters.extend(waiters);
         }
+        effects.push(RaftEffect::FailProposals(waiters.into_iter().map(|(_, w)| w).collect()));
     }
 
-    fn ask_for_index(&mut self, now: Instant, outside: &mut impl Outside) {
+    fn request_read_indexes(&mut self, now: Instant, mut unique_id: impl FnMut() -> u64) {
         if !self.driver.can_read_index() {
             return;
         }
-        if let Some(context) = self.reads.begin(now, self.gone.reader, || outside.draw()) {
+        if let Some(context) = self.reads.begin(now, self.is_cancelled.reader, &mut unique_id) {
             self.driver.read_index(context);
         }
         if !self.leader_only.is_idle() {
-            let context = outside.draw();
-            if self.leader_only.ask(self.driver.standing(), now, context) {
+            let context = unique_id();
+            if self.leader_only.ask(self.driver.status(), now, context) {
                 self.driver.read_index(context);
             }
         }
     }
 
-    fn follow_standing(&mut self, deeds: &mut Vec<Deed<W, R>>) {
-        let standing = self.driver.standing();
-        if standing == self.standing {
-            return;
-        }
-        let before = std::mem::replace(&mut self.standing, standing);
-        deeds.push(Deed::Stands(before));
-        // A round in flight may be answered by acknowledgements of an older leadership.
-        if standing.leader != before.leader
-            && before.leader.0 != 0
-            && let Some(readers) = self.reads.fail()
-        {
-            deeds.push(Deed::LeaderChanged(readers));
+    fn update_status(&mut self, effects: &mut Vec<RaftEffect<W, R>>) {
+        let before = std::mem::replace(&mut self.status, self.driver.status());
+        effects.extend((self.status != before).then_some(RaftEffect::PublishStatus(before)));
+        // Acknowledgements of the former leadership could confirm a read index in flight.
+        if self.status.leader != before.leader && before.leader.0 != 0 {
+            effects.extend(self.reads.fail().map(RaftEffect::FailReads));
         }
     }
 
@@ -442,15 +377,14 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         index <= self.installed
     }
 
-    /// Whether the log is to keep what it has, since a member gets a snapshot and needs what comes
-    /// behind it.
+    /// Whether the log must stay, because a peer gets a snapshot and needs the entries after it.
     pub fn keeps_log(&self, now: Instant) -> bool {
-        self.sending.keeps_log(now)
+        self.snapshot_transfers.keeps_log(now)
     }
 
-    /// A snapshot has reached its member, or not, and the log is to be kept for a while, or not.
+    /// Records the end of a snapshot's transfer. With `kept`, the log stays for a while longer.
     pub fn snapshot_sent(&mut self, to: MemberId, delivered: bool, kept: bool, now: Instant) {
-        self.sending.end(kept, now);
+        self.snapshot_transfers.end(kept, now);
         self.driver.report_snapshot(to, delivered);
     }
 }

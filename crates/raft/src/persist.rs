@@ -1,44 +1,33 @@
-//! Turns of raft whose saves are under way.
+//! The Readys whose writes to the WAL are in flight.
 
 use rusd_pb::raftpb::Message;
 use std::collections::VecDeque;
 
-/// A turn whose save may be under way.
 #[derive(Debug)]
-pub(super) struct Held {
-    pub(super) number: u64,
-    pub(super) term: u64,
-    /// What must not leave before it is over.
-    pub(super) messages: Vec<Message>,
-    pub(super) on_disk: bool,
+pub(crate) struct PendingReady {
+    pub number: u64,
+    pub term: u64,
+    /// They may be sent once this Ready and all earlier ones are durable.
+    pub messages: Vec<Message>,
+    pub is_durable: bool,
 }
 
-/// Turns in their order, up to the last one that everything is known of.
-#[derive(Debug)]
-pub(super) struct Saving {
-    pub(super) turns: VecDeque<Held>,
+#[derive(Debug, Default)]
+pub(crate) struct PendingWrites {
+    /// Oldest first.
+    pub readys: VecDeque<PendingReady>,
     /// The newest term that is on disk.
-    pub(super) term: u64,
+    pub durable_term: u64,
 }
 
-impl Saving {
-    pub(super) fn new(term: u64) -> Saving {
-        Saving { turns: VecDeque::new(), term }
-    }
-
-    pub(super) fn end(&mut self, number: u64) {
-        self.turns
-            .iter_mut()
-            .take_while(|held| held.number <= number)
-            .for_each(|h| h.on_disk = true);
-    }
-
-    /// The newest turn up to which everything is on disk, if that is news, and what may leave now.
-    pub(super) fn over(&mut self) -> Option<(u64, Vec<Message>)> {
-        let count = self.turns.iter().take_while(|held| held.on_disk).count();
-        let newest = self.turns.get(count.checked_sub(1)?)?;
-        let number = newest.number;
-        self.term = newest.term;
-        Some((number, self.turns.drain(..count).flat_map(|held| held.messages).collect()))
+impl PendingWrites {
+    /// Records that all writes up to the Ready `number` are durable. Returns the newest Ready that
+    /// this completes, if any, and the messages that may now be sent.
+    pub fn complete(&mut self, number: u64) -> Option<(u64, Vec<Message>)> {
+        let is_complete = |ready: &&PendingReady| ready.is_durable || ready.number <= number;
+        let count = self.readys.iter().take_while(is_complete).count();
+        let &PendingReady { number, term, .. } = self.readys.get(count.checked_sub(1)?)?;
+        self.durable_term = term;
+        Some((number, self.readys.drain(..count).flat_map(|ready| ready.messages).collect()))
     }
 }

@@ -11,7 +11,7 @@ use http::{HeaderMap, StatusCode};
 use rusd_base::ids::MemberId;
 use rusd_base::threads;
 use rusd_cluster::members::Member;
-use rusd_state::replica::history_check::LogSample;
+use rusd_state::consistency::history::LogSample;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;

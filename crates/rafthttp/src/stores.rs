@@ -23,8 +23,8 @@ use rusd_base::release;
 use rusd_cluster::members::Member;
 use rusd_mvcc::corrupt::PeerHash;
 use rusd_state::apply::digest;
-use rusd_state::replica::consistency_check::Heard;
-use rusd_state::replica::digest_log::Stretch;
+use rusd_state::consistency::digest_log::DigestRange;
+use rusd_state::consistency::digests::DigestResponse;
 use rusd_storage::image::Image;
 use rusd_storage::snap::Received;
 use std::convert::Infallible;
@@ -35,6 +35,8 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
+
+pub use rusd_state::repair::FetchError as NotFetched;
 
 const MARKS: &str = "/rusd/marks";
 const STORE: &str = "/rusd/store";
@@ -57,22 +59,9 @@ const ROOM_LEFT_BYTES_MIN: u64 = 128 * 1000 * 1000;
 /// What another member wants of this one's store.
 pub enum Asked {
     /// What these entries have done to it.
-    Marks(Range<u64>, oneshot::Sender<Heard>),
+    Marks(Range<u64>, oneshot::Sender<DigestResponse>),
     /// All of it, if it is sound and has the entry at this index. No answer is a refusal.
     Store(u64, oneshot::Sender<Box<dyn Image>>),
-}
-
-/// Why no store came.
-#[derive(Debug, thiserror::Error)]
-pub enum NotFetched {
-    #[error("it is an etcd, or an older rusd")]
-    Foreign,
-    /// The other member has none to give or does not answer, or there is no room for it here.
-    #[error("{0}")]
-    NoOffer(String),
-    /// The way or this member's disk has failed.
-    #[error("{0}")]
-    Failed(String),
 }
 
 /// A store that is looked through and synced.
@@ -145,7 +134,7 @@ impl Stores {
     }
 
     /// What these entries have done on a member; `None` if it does not answer.
-    pub async fn marks(&self, of: &Member, wanted: Range<u64>) -> Option<Heard> {
+    pub async fn marks(&self, of: &Member, wanted: Range<u64>) -> Option<DigestResponse> {
         let question = Bytes::from([wanted.start, wanted.end].map(u64::to_be_bytes).concat());
         for url in self.pool.by_preference(&of.peer_urls) {
             match self
@@ -153,9 +142,11 @@ impl Stores {
                 .post_with(&url, MARKS, self.headers(of), question.clone(), MARKS_WAIT)
                 .await
             {
-                Ok((StatusCode::OK, body)) => return Stretch::decode(&body).map(Heard::Marks),
-                Ok((StatusCode::GONE, _)) => return Some(Heard::NoStore),
-                Ok((StatusCode::NOT_FOUND, _)) => return Some(Heard::Foreign),
+                Ok((StatusCode::OK, body)) => {
+                    return DigestRange::decode(&body).map(DigestResponse::Marks);
+                }
+                Ok((StatusCode::GONE, _)) => return Some(DigestResponse::NoStore),
+                Ok((StatusCode::NOT_FOUND, _)) => return Some(DigestResponse::Foreign),
                 Ok(_) | Err(_) => {}
             }
         }
@@ -289,9 +280,9 @@ async fn tell_marks(
     let (reply, answer) = oneshot::channel();
     (answering.ask)(Asked::Marks(index(&mut question)?..index(&mut question)?, reply));
     match answer.await.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)? {
-        Heard::Marks(stretch) => Ok(stretch.encode()),
-        Heard::NoStore => Err(StatusCode::GONE),
-        Heard::Foreign => Err(StatusCode::NOT_FOUND),
+        DigestResponse::Marks(stretch) => Ok(stretch.encode()),
+        DigestResponse::NoStore => Err(StatusCode::GONE),
+        DigestResponse::Foreign => Err(StatusCode::NOT_FOUND),
     }
 }
 

@@ -11,10 +11,10 @@ pub use crate::deprecated::actors::{CheckpointerParts as Parts, start_checkpoint
 
 use crate::actors::mailbox::Mailbox;
 use crate::actors::node_state::{PublishedCheckpoint, Publisher};
-use crate::actors::raft::ToRaft;
+use crate::actors::raft::messages::ToRaft;
 use crate::actors::rt;
 use crate::actors::shutdown::{ShutdownHandle, ShutdownReason};
-use crate::actors::store::ToStore;
+use crate::actors::store::messages::ToStore;
 use actix::Recipient;
 use rusd_base::clock::Clock;
 use rusd_state::replica::Point;

@@ -1,7 +1,7 @@
 //! When a snapshot is wanted (etcd v3.5.17 `server/etcdserver/server.go` triggerSnapshot).
 
 use super::{CheckpointerHandle, Replacement};
-use crate::actors::store::ToStore;
+use crate::actors::store::messages::ToStore;
 use actix::Recipient;
 use rusd_base::limits::LOG_BYTES_PER_SNAPSHOT_MAX;
 use rusd_base::release;

@@ -206,7 +206,7 @@ impl ClusterAdmin {
     /// Hands leadership to another voter and waits until it leads (etcd v3.5.17 `server.go`
     /// MoveLeader, which waits as long as its caller does; this gives up after a request timeout).
     pub async fn move_leader(&self, to: MemberId) -> Result<()> {
-        if !self.state().raft.standing().is_leader {
+        if !self.state().raft.status().is_leader {
             return Err(Error::NotLeader);
         }
         let members = self.state().store.members();
@@ -226,7 +226,7 @@ impl ClusterAdmin {
             "leadership transfer starting"
         );
         self.leader.raft.transfer_leadership(to)?;
-        while self.state().raft.standing().leader != to {
+        while self.state().raft.status().leader != to {
             if self.leader.raft.clock().now().saturating_duration_since(begun) >= timeout {
                 return Err(Error::TimeoutLeaderTransfer);
             }
@@ -247,7 +247,7 @@ impl ClusterAdmin {
     /// than one election, after which raft gives up: a stop may take two in all.
     pub async fn transfer_before_stop(&self) {
         let local = self.state().member_id;
-        let standing = self.state().raft.standing();
+        let standing = self.state().raft.status();
         if !standing.is_leader {
             tracing::info!(
                 "local-member-id" = %local,

@@ -1,7 +1,7 @@
 //! Downgrades of the cluster: what is refused at once, and what goes through the log
 //! (etcd v3.5.17 `etcdserver/v3_server.go` Downgrade).
 
-use crate::actors::raft::RaftHandle;
+use crate::actors::raft::handle::RaftHandle;
 use rusd_base::error::{Error, Result};
 use rusd_base::release;
 use rusd_cluster::version::{self, Version};

@@ -1,6 +1,6 @@
 //! Calls that only the leader can answer, over its peer port.
 
-use crate::actors::raft::RaftHandle;
+use crate::actors::raft::handle::RaftHandle;
 use rusd_base::error::{Error, Result};
 use rusd_rafthttp::Pool;
 use std::time::Duration;
@@ -19,7 +19,7 @@ impl LeaderClient {
     /// The leader's peer URLs, if it is another member.
     pub(super) fn urls(&self) -> Option<Vec<String>> {
         let state = self.raft.state();
-        let leader = Some(state.raft.standing().leader).filter(|id| *id != state.member_id)?;
+        let leader = Some(state.raft.status().leader).filter(|id| *id != state.member_id)?;
         Some(state.store.members().get(leader)?.peer_urls.clone())
     }
 
@@ -31,7 +31,7 @@ impl LeaderClient {
     ) -> Option<Result<T>> {
         let raft = &self.raft.state().raft;
         let changes = raft.leader_changes();
-        let has_new_leader = || raft.leader_changes() != changes && raft.standing().leader.0 != 0;
+        let has_new_leader = || raft.leader_changes() != changes && raft.status().leader.0 != 0;
         let mut call = std::pin::pin!(call(self.urls()?));
         loop {
             match tokio::time::timeout(RETRY_PAUSE, &mut call).await {
@@ -59,7 +59,7 @@ impl LeaderClient {
         };
         let result = tokio::time::timeout(self.raft.request_timeout(), attempts).await;
         match result.unwrap_or(Err(Error::Timeout)) {
-            Err(Error::Timeout) if self.raft.state().raft.standing().leader.0 == 0 => {
+            Err(Error::Timeout) if self.raft.state().raft.status().leader.0 == 0 => {
                 Err(Error::NoLeader)
             }
             result => result,

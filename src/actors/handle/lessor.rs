@@ -5,8 +5,8 @@
 //! call waits only for entries that concern its lease.
 
 use super::LeaderClient;
-use crate::actors::lease_keeper::LeaseHandle;
-use crate::actors::raft::RaftHandle;
+use crate::actors::lease_keeper::handle::LeaseHandle;
+use crate::actors::raft::handle::RaftHandle;
 use futures_util::FutureExt as _;
 use rusd_base::error::{Error, Result};
 use rusd_base::ids::LeaseId;
@@ -62,7 +62,7 @@ impl Lessor {
 
     /// As [`Lessor::renew`], but `NotLeader` on a follower.
     pub async fn renew_here(&self, id: LeaseId) -> Result<i64> {
-        if !self.raft.state().raft.standing().is_leader {
+        if !self.raft.state().raft.status().is_leader {
             return Err(Error::NotLeader);
         }
         let mut lookup = pin!(self.await_lease(id));
@@ -98,7 +98,7 @@ impl Lessor {
         let (id, state) = (LeaseId(request.id), self.raft.state());
         // Any entry may attach a key, and only apply knows the TTL that a grant gets.
         if self.await_lease(id).await?.is_some() || request.keys {
-            state.wait_applied(state.raft.standing().committed).await?;
+            state.wait_applied(state.raft.status().committed).await?;
         }
         let (granted_ttl, ttl) = self.keeper.remaining(id).await?;
         let keys = if request.keys { self.leases.keys(id) } else { Vec::new() };
@@ -112,7 +112,7 @@ impl Lessor {
     async fn await_lease(&self, id: LeaseId) -> Result<Option<i64>> {
         let (raft, state) = (&self.raft, self.raft.state());
         // A leader that cannot serve is about to transfer its leadership.
-        let require_leadership = || match state.raft.standing().is_leader {
+        let require_leadership = || match state.raft.status().is_leader {
             true => state.require_active().map_err(|_| Error::NotLeader),
             false => Err(Error::NotLeader),
         };

@@ -4,9 +4,9 @@ use super::watch::Watching;
 use super::{Answer, AuthClient, ClusterAdmin, Downgrades, Lessor, Node, RaftStatus, V2Tree};
 use crate::actors::defragment::Defragmenter;
 use crate::actors::node_state::NodeState;
-use crate::actors::raft::RaftHandle;
+use crate::actors::raft::handle::RaftHandle;
 use crate::actors::store::timings;
-use crate::actors::watch_hub::{WatchHandle, WatcherList};
+use crate::actors::watch_hub::{handle::WatchHandle, list::WatcherList};
 use rusd_base::error::Result;
 use rusd_base::ids::{ClusterId, LeaseId, MemberId};
 use rusd_base::release;
@@ -126,7 +126,7 @@ impl Node for LocalNode {
     }
 
     fn raft_status(&self) -> RaftStatus {
-        let (standing, store) = (self.state().raft.standing(), &self.state().store);
+        let (standing, store) = (self.state().raft.status(), &self.state().store);
         RaftStatus {
             term: store.applied_term(),
             leader: standing.leader,

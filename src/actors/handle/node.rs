@@ -3,7 +3,7 @@
 
 use super::watch::Watching;
 use super::{AuthClient, ClusterAdmin, Downgrades, NodeState, V2Tree};
-use crate::actors::watch_hub::WatcherList;
+use crate::actors::watch_hub::list::WatcherList;
 use crate::deprecated::core as legacy;
 use rusd_base::error::{Error, Result};
 use rusd_base::ids::{ClusterId, MemberId};

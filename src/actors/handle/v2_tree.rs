@@ -1,8 +1,8 @@
 //! The v2 API's way to the log and to StoreActor, which owns the tree.
 
 use crate::actors::handle::tree::{Events, Told};
-use crate::actors::raft::RaftHandle;
-use crate::actors::store::StoreHandle;
+use crate::actors::raft::handle::RaftHandle;
+use crate::actors::store::handle::StoreHandle;
 use crate::actors::store::messages::AskTree;
 use bytes::Bytes;
 use rusd_base::error::Error;

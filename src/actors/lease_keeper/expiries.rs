@@ -2,11 +2,12 @@
 //! other revocation, and once it is applied the lease's keys are gone.
 
 use crate::actors::handle::lease::{ExpiredLease, ExpiryListener, LeaseKeys};
+use rusd_base::error::Result;
 use rusd_base::ids::LeaseId;
 use rusd_pb::raftpb::Entry;
 use rusd_state::apply::Reply;
 use rusd_state::lease::LeaseReader;
-use rusd_state::replica::{Done, EntryContent};
+use rusd_state::replica::EntryContent;
 use std::collections::HashMap;
 
 /// An applied entry that revoked a lease.
@@ -18,9 +19,12 @@ pub struct AppliedRevoke {
 }
 
 impl AppliedRevoke {
-    pub fn of(entry: &Entry, done: &Done) -> Option<AppliedRevoke> {
-        let (Ok(Reply::LeaseRevoke(response)), EntryContent::V3(request)) =
-            (&done.result, &done.asked)
+    pub(crate) fn new(
+        entry: &Entry,
+        content: &EntryContent,
+        result: &Result<Reply>,
+    ) -> Option<Self> {
+        let (Ok(Reply::LeaseRevoke(response)), EntryContent::V3(request)) = (result, content)
         else {
             return None;
         };

@@ -4,7 +4,7 @@ use super::expiries::PendingExpiries;
 use super::messages::ToLeaseKeeper;
 use super::predecessor::Predecessor;
 use crate::actors::handle::lease::ExpiryListener;
-use crate::actors::raft::RaftHandle;
+use crate::actors::raft::handle::RaftHandle;
 use rusd_base::error::{Error, Result};
 use rusd_base::failpoint;
 use rusd_base::ids::LeaseId;
@@ -193,7 +193,7 @@ impl LeaseState {
     /// so its deadlines mean nothing.
     fn leads(&self) -> bool {
         let state = self.raft.state();
-        let standing = state.raft.standing();
+        let standing = state.raft.status();
         self.schedule.is_leading()
             && standing.is_leader
             && standing.term == self.term
@@ -333,7 +333,7 @@ mod tests {
     use rusd_base::clock::Clock as _;
     use rusd_cluster::members::{Member, Members, add_change};
     use rusd_mvcc::backend::MemBackend;
-    use rusd_raft::driver::Standing;
+    use rusd_raft::driver::NodeStatus;
     use rusd_state::lease::LeaseTable;
 
     struct World {
@@ -361,10 +361,10 @@ mod tests {
         }
 
         fn lead(&self, term: u64) {
-            self.node.publishers.raft.publish_standing(Standing {
+            self.node.publishers.raft.publish_status(NodeStatus {
                 term,
                 is_leader: true,
-                ..Standing::default()
+                ..NodeStatus::default()
             });
             self.node.publishers.store.publish_promoted(term);
         }
@@ -397,10 +397,10 @@ mod tests {
         world.pass(1);
         assert!(is_revoking(&mut keeper));
         // Elected again, but what came before is not applied.
-        world.node.publishers.raft.publish_standing(Standing {
+        world.node.publishers.raft.publish_status(NodeStatus {
             term: 6,
             is_leader: true,
-            ..Standing::default()
+            ..NodeStatus::default()
         });
         assert!(!world.keeper().schedule.is_leading());
     }
@@ -497,7 +497,11 @@ mod tests {
         let world = World::new();
         world.lead(5);
         let mut keeper = world.keeper();
-        world.node.publishers.store.publish_loss(Some("damaged".to_owned()));
+        world
+            .node
+            .publishers
+            .store
+            .publish_loss(Some(rusd_mvcc::backend::BackendError("bad".into()).into()));
         world.pass(11);
         keeper.on_timer();
         keeper.receive(ToLeaseKeeper::Restored);

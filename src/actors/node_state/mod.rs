@@ -131,7 +131,7 @@ impl NodeState {
 
     /// The term in which this member leads, once it has applied all entries of earlier terms.
     pub fn promoted_term(&self) -> Option<u64> {
-        let (standing, promoted) = (self.raft.standing(), self.store.promoted_term());
+        let (standing, promoted) = (self.raft.status(), self.store.promoted_term());
         (standing.is_leader && standing.term == promoted).then_some(promoted)
     }
 
@@ -139,7 +139,7 @@ impl NodeState {
     /// former peer may have acknowledged. It publishes each write before it responds, so a
     /// linearizable read then needs no read index.
     pub fn leads_alone(&self) -> bool {
-        self.raft.standing().is_alone
+        self.raft.status().is_alone
             && self.promoted_term().is_some()
             && self.store.applied_index() >= self.raft.committed_with_peers()
     }
@@ -198,13 +198,13 @@ mod tests {
     use super::*;
     use futures_util::FutureExt as _;
     use rusd_cluster::lifecycle::LogHealth;
-    use rusd_raft::driver::Standing;
+    use rusd_raft::driver::NodeStatus;
 
     #[test]
     fn a_member_leads_alone_only_when_it_has_applied_earlier_terms() {
         let Publishers { raft, store, .. } = Publishers::new(MemberId(1), ClusterId(2));
         let standing = |term, is_leader, is_alone| {
-            raft.publish_standing(Standing { term, is_leader, is_alone, ..Standing::default() });
+            raft.publish_status(NodeStatus { term, is_leader, is_alone, ..NodeStatus::default() });
         };
         standing(3, true, true);
         assert!(!raft.leads_alone(), "its own term's entry is not applied");
@@ -221,14 +221,15 @@ mod tests {
     #[test]
     fn a_member_leads_alone_only_when_it_has_applied_what_its_last_peer_could() {
         let Publishers { raft, store, .. } = Publishers::new(MemberId(1), ClusterId(2));
-        let leader = Standing { term: 3, is_leader: true, committed: 11, ..Standing::default() };
-        raft.publish_standing(leader);
+        let leader =
+            NodeStatus { term: 3, is_leader: true, committed: 11, ..NodeStatus::default() };
+        raft.publish_status(leader);
         store.publish_promoted(3);
         // Entry 10 removes the peer, which has applied and acknowledged the write at 11 too.
         store.publish_applied(10, 3);
-        raft.publish_standing(Standing { is_alone: true, ..leader });
+        raft.publish_status(NodeStatus { is_alone: true, ..leader });
         assert!(!raft.leads_alone());
-        raft.publish_standing(Standing { is_alone: true, committed: 12, ..leader });
+        raft.publish_status(NodeStatus { is_alone: true, committed: 12, ..leader });
         store.publish_applied(11, 3);
         assert!(raft.leads_alone(), "nobody has acknowledged entry 12");
     }

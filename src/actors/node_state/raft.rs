@@ -5,7 +5,7 @@ use super::unapplied_leases::UnappliedLeases;
 use arc_swap::ArcSwap;
 use rusd_cluster::lifecycle::{Event, LogHealth};
 use rusd_pb::raftpb::Entry;
-use rusd_raft::driver::Standing;
+use rusd_raft::driver::NodeStatus;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -14,7 +14,7 @@ use std::time::Instant;
 #[derive(Default)]
 pub struct PublishedRaft {
     /// Without the commit index, which would cost an allocation for each entry.
-    standing: ArcSwap<Standing>,
+    status: ArcSwap<NodeStatus>,
     committed: AtomicU64,
     committed_with_peers: AtomicU64,
     ticked_at: ArcSwap<Option<Instant>>,
@@ -27,13 +27,13 @@ pub struct PublishedRaft {
 }
 
 impl PublishedRaft {
-    pub fn standing(&self) -> Standing {
-        let standing = **self.standing.load();
-        Standing { committed: self.committed.load(Ordering::Acquire), ..standing }
+    pub fn status(&self) -> NodeStatus {
+        let status = **self.status.load();
+        NodeStatus { committed: self.committed.load(Ordering::Acquire), ..status }
     }
 
     /// The commit index when the last peer left, which may have applied that far. IMPORTANT: to be
-    /// read after the standing that says that the member is alone.
+    /// read after the status that says that the member is alone.
     pub(super) fn committed_with_peers(&self) -> u64 {
         self.committed_with_peers.load(Ordering::Acquire)
     }
@@ -65,20 +65,19 @@ impl PublishedRaft {
 }
 
 impl Publisher<PublishedRaft> {
-    pub fn publish_standing(&self, standing: Standing) {
+    pub fn publish_status(&self, status: NodeStatus) {
         // First, so that a reader of the rest sees no older index.
-        let committed = standing.committed;
+        let committed = status.committed;
         self.raft.committed.store(committed, Ordering::Release);
-        let (standing, before) =
-            (Standing { committed: 0, ..standing }, **self.raft.standing.load());
-        if standing == before {
+        let (status, before) = (NodeStatus { committed: 0, ..status }, **self.raft.status.load());
+        if status == before {
             return;
         }
-        if standing.is_alone && !before.is_alone {
+        if status.is_alone && !before.is_alone {
             self.raft.committed_with_peers.store(committed, Ordering::Release);
         }
-        self.raft.standing.store(Arc::new(standing));
-        if standing.leader.0 != 0 && standing.leader != before.leader {
+        self.raft.status.store(Arc::new(status));
+        if status.leader.0 != 0 && status.leader != before.leader {
             self.raft.leader_changes.fetch_add(1, Ordering::Relaxed);
         }
     }

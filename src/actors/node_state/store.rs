@@ -6,8 +6,8 @@ use rusd_cluster::lifecycle::Event;
 use rusd_cluster::members::Members;
 use rusd_pb::etcdserverpb as rpc;
 use rusd_state::auth::AuthReader;
-use rusd_state::replica::Agreed;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use rusd_state::replica::{ReplicatedState, StoreLoss};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Notify, watch};
 
@@ -29,8 +29,7 @@ pub struct PublishedStore {
     auth_changes: watch::Sender<u64>,
     token_changes: AtomicU64,
     installs: watch::Sender<()>,
-    loss_reason: ArcSwap<Option<String>>,
-    has_diverged: AtomicBool,
+    loss: ArcSwap<Option<StoreLoss>>,
 }
 
 impl PublishedStore {
@@ -120,12 +119,16 @@ impl PublishedStore {
 
     /// Whether the store is known to differ from the others', until it is replaced.
     pub(crate) fn has_diverged(&self) -> bool {
-        self.has_diverged.load(Ordering::Acquire)
+        self.loss().is_some_and(|loss| loss.has_diverged())
     }
 
-    /// Why the store was given up, until it is replaced.
+    /// Why the store was lost, until it is replaced.
+    pub(crate) fn loss(&self) -> Option<StoreLoss> {
+        self.loss.load().as_ref().clone()
+    }
+
     pub fn loss_reason(&self) -> Option<String> {
-        self.loss_reason.load().as_ref().clone()
+        self.loss().map(|loss| loss.reason)
     }
 }
 
@@ -171,12 +174,17 @@ impl Publisher<PublishedStore> {
     }
 
     /// Publishes the state that a start has recovered up to the entry at `index` of `term`.
-    pub fn publish_recovered(&self, Agreed { machine, cluster }: &Agreed, index: u64, term: u64) {
+    pub fn publish_recovered(
+        &self,
+        ReplicatedState { machine, cluster }: &ReplicatedState,
+        index: u64,
+        term: u64,
+    ) {
         self.publish_members(cluster.members().clone());
         self.publish_alarms(machine.alarms());
         self.publish_downgrade(machine.downgrade().map(str::to_owned));
         self.publish_auth(machine.auth_reader());
-        self.publish_loss(machine.damage().map(|damage| damage.0.clone()));
+        self.publish_loss(machine.damage().cloned().map(StoreLoss::from));
         self.publish_applied(index, term);
     }
 
@@ -192,17 +200,11 @@ impl Publisher<PublishedStore> {
         self.store.installs.send_replace(());
     }
 
-    /// Reports that the store differs from the others'. IMPORTANT: before it is given up.
-    pub(crate) fn publish_divergence(&self) {
-        self.store.has_diverged.store(true, Ordering::Release);
-    }
-
-    /// Gives the store up for a reason, or reports that it was replaced. IMPORTANT: before an index
-    /// is published that the store lacks.
-    pub fn publish_loss(&self, reason: Option<String>) {
-        let event = if reason.is_some() { Event::StoreLost } else { Event::StoreReplaced };
-        self.store.has_diverged.fetch_and(reason.is_some(), Ordering::AcqRel);
-        self.store.loss_reason.store(Arc::new(reason));
+    /// Reports that the store is lost, or was replaced. IMPORTANT: before an index is published
+    /// that the store lacks.
+    pub fn publish_loss(&self, loss: Option<StoreLoss>) {
+        let event = if loss.is_some() { Event::StoreLost } else { Event::StoreReplaced };
+        self.store.loss.store(Arc::new(loss));
         self.report(event);
     }
 }

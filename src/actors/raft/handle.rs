@@ -98,7 +98,7 @@ impl RaftHandle {
     pub async fn propose_encoded(&self, id: u64, data: Bytes) -> Result<Reply> {
         self.state.require_active()?;
         let (raft, started) = (&self.state.raft, self.clock.now());
-        let (leaders, is_leaderless) = (raft.leader_changes(), raft.standing().leader.0 == 0);
+        let (leaders, is_leaderless) = (raft.leader_changes(), raft.status().leader.0 == 0);
         let (waiter, result) = oneshot::channel();
         let _in_flight = self.queue.in_flight();
         self.queue.push(RaftRequest::Propose(Proposal { id, data, waiter: Some(waiter) }))?;

@@ -1,163 +1,56 @@
-//! RaftActor's real ports: the WAL, snapshot files and the transport.
+//! All that RaftActor needs of the disk and the network. `wal_io.rs` has the real ones.
 
-use super::handle::RaftHandle;
-use super::log_writer::LogWriter;
-use super::messages::WalSynced;
-use super::retention::{LogRetention, RetentionConfig};
-use super::state::{LogCompaction, Raft, RaftPorts};
-use crate::actors::checkpointer::CheckpointerHandle;
-use crate::actors::mailbox::Mailbox;
-use crate::actors::node_state::{PublishedWal, Publisher};
-use rusd_base::failpoint;
+use super::messages::{ReadWaiter, Waiter, WalSynced};
 use rusd_cluster::members::{Member, PeerChange};
-use rusd_pb::raftpb::{ConfState, Entry, HardState, Message, Snapshot, SnapshotMetadata};
-use rusd_raft::node::{Acknowledged, Outside};
-use rusd_raft::ready::World;
-use rusd_rafthttp::Transport;
-use rusd_storage::markers::LostEntryMarker;
-use rusd_storage::snap::{self, Snap};
-use rusd_storage::wal::{Wal, WalReader};
-use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use rusd_pb::raftpb::{ConfState, Entry, HardState, Message, Snapshot};
+use rusd_raft::log::Archive;
+use rusd_raft::node::{Acknowledged, RaftNode};
+use std::time::Instant;
 
-/// How long one flush may write on the actor's thread. After that the WAL's thread takes over, so
-/// that ticks and messages are handled.
-const INLINE_SAVES_FOR: Duration = Duration::from_millis(10);
+/// The Raft node as RaftActor runs it, on the log `L`.
+pub type Raft<L> = RaftNode<L, Waiter, ReadWaiter>;
 
-/// The files that RaftActor owns.
-pub struct RaftFiles {
-    pub wal: Wal,
-    pub wal_state: Publisher<PublishedWal>,
-    pub retention: RetentionConfig,
-    /// `member/snap`.
-    pub snap_dir: PathBuf,
-    pub loss_marker: Option<LostEntryMarker>,
-    /// Deletes the segments that are released.
-    pub checkpointer: CheckpointerHandle,
-}
-
-pub(super) struct RaftIo {
-    log: LogWriter,
-    retention: LogRetention,
-    snap_dir: PathBuf,
-    loss_marker: Option<LostEntryMarker>,
-    checkpointer: CheckpointerHandle,
-    transport: Transport,
-    own: RaftHandle,
-    inline_until: Option<Instant>,
-}
-
-impl RaftIo {
-    pub(super) fn new(files: RaftFiles, transport: Transport, own: RaftHandle) -> RaftIo {
-        let RaftFiles { wal, wal_state, retention, snap_dir, loss_marker, checkpointer } = files;
-        let retention = LogRetention::new(retention, wal.trimmer(), own.state().clone());
-        let log = LogWriter::new(wal, wal_state, own.clock().clone());
-        let inline_until = None;
-        RaftIo { log, retention, snap_dir, loss_marker, checkpointer, transport, own, inline_until }
-    }
-
-    /// Starts the WAL's thread, which reports to `actor`.
-    pub(super) fn start(&mut self, actor: Mailbox<WalSynced>) {
-        self.log.start(actor);
-    }
-}
-
-impl World for RaftIo {
-    fn send(&mut self, messages: Vec<Message>) {
-        self.transport.send(messages);
-    }
-
-    /// In etcd's order (v3.5.17 `etcdserver/storage.go` SaveSnap): the file, then the record.
-    fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), String> {
-        failpoint::hit(failpoint::INSTALL_SAVE);
-        let SnapshotMetadata { conf_state, index, term } = snapshot.get_metadata().clone();
-        let conf_state = conf_state.unwrap_or_default();
-        let tree = snapshot.data.clone();
-        let file = Snap { index, term, conf_state: conf_state.clone(), tree };
-        snap::save(&self.snap_dir, &file).map_err(|error| error.to_string())?;
-        self.log.wait(move |wal| wal.install_snapshot(index, term, &conf_state));
-        failpoint::hit(failpoint::INSTALL_RECORDED);
-        Ok(())
-    }
-
-    fn save(
+/// The WAL and the transport. Writes take effect in order. After an error the member must exit.
+pub trait RaftIo<L: Archive> {
+    fn send(&mut self, messages: Vec<Message>);
+    /// Returns whether the write is durable already. If not, [`WalSynced::Ready`] follows.
+    fn append(
         &mut self,
-        number: u64,
-        hard_state: Option<&HardState>,
-        entries: &[Entry],
-    ) -> Result<bool, String> {
-        if self.inline_until.is_some_and(|until| self.own.clock().now() < until) {
-            let saved = self.log.save_here(hard_state, entries);
-            if saved.map_err(|error| format!("failed to write the WAL: {error}"))? {
-                return Ok(true);
-            }
-        }
-        self.log.save(number, hard_state, entries);
-        Ok(false)
-    }
-
-    fn sync(&mut self) -> Result<(), String> {
-        self.log.wait(|_| Ok(()));
-        Ok(())
-    }
+        ready: u64,
+        hard_state: Option<HardState>,
+        entries: Vec<Entry>,
+    ) -> Result<bool, String>;
+    /// Returns once the leader's snapshot is durable.
+    fn persist_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), String>;
+    /// Returns once all writes are durable.
+    fn sync(&mut self);
+    /// Delivers `event` once all earlier writes are durable.
+    fn after_sync(&mut self, event: WalSynced);
+    /// When the write in progress began.
+    fn busy_since(&mut self) -> Option<Instant>;
+    /// Called before each flush. With `is_allowed`, appends may block the caller for a short time.
+    fn allow_inline_writes(&mut self, is_allowed: bool);
+    /// Whether the WAL can take a peer's entries.
+    fn has_space_for(&self, entries: &[Entry]) -> bool;
+    /// Persists, or clears, the proof that the log has lost an acknowledged entry.
+    fn save_lost_entry(&mut self, entry: Option<Acknowledged>);
+    /// Records the member's own snapshot in the WAL, and then delivers [`WalSynced::Snapshot`].
+    fn record_snapshot(&mut self, index: u64, term: u64, conf_state: ConfState);
+    /// Releases the entries that are no longer needed.
+    fn compact_log(&mut self, raft: &mut Raft<L>, cause: LogCompaction);
+    fn change_peer(&mut self, change: PeerChange);
+    fn replace_peers(&mut self, members: Vec<Member>);
+    /// A context for a read index, which no other request of the cluster has.
+    fn unique_id(&mut self) -> u64;
 }
 
-impl Outside for RaftIo {
-    fn busy_since(&mut self) -> Option<Instant> {
-        self.log.busy_since()
-    }
-
-    fn draw(&mut self) -> u64 {
-        self.own.next_id()
-    }
-}
-
-impl RaftPorts<WalReader> for RaftIo {
-    fn allow_inline_saves(&mut self, is_allowed: bool) {
-        self.inline_until = is_allowed.then(|| self.own.clock().now() + INLINE_SAVES_FOR);
-    }
-
-    fn has_space_for(&self, entries: &[Entry]) -> bool {
-        self.log.has_space_for(entries)
-    }
-
-    fn after_sync(&mut self, event: WalSynced) {
-        self.log.report(event);
-    }
-
-    fn save_lost_entry(&mut self, entry: Option<Acknowledged>) {
-        let Some(marker) = self.loss_marker.clone() else { return };
-        self.log.run(move |_| {
-            if let Err(error) = marker.set(entry) {
-                tracing::error!(%error, "cannot record whether the log has lost entries");
-            }
-            Ok(())
-        });
-    }
-
-    fn record_snapshot(&mut self, index: u64, term: u64, conf_state: ConfState) {
-        self.log.record_snapshot(index, term, conf_state);
-    }
-
-    fn compact_log(&mut self, raft: &mut Raft<WalReader>, cause: LogCompaction) {
-        match cause {
-            LogCompaction::Snapshot(index) => {
-                self.checkpointer.recorded(index, self.retention.release_before(index, raft));
-            }
-            LogCompaction::Skipped(index) => self.checkpointer.recorded(index, Vec::new()),
-            LogCompaction::Periodic => {
-                if self.retention.has_surplus(raft, self.own.clock().now()) {
-                    self.checkpointer.released(self.retention.trim(raft));
-                }
-            }
-        }
-    }
-
-    fn change_peer(&mut self, change: PeerChange) {
-        self.transport.change(change);
-    }
-
-    fn replace_peers(&mut self, members: Vec<Member>) {
-        self.transport.replace(members);
-    }
+/// Why the log may be compacted.
+#[derive(Clone, Copy, Debug)]
+pub enum LogCompaction {
+    /// The WAL has a snapshot at this index, the member's own or the leader's.
+    Snapshot(u64),
+    /// The member's own snapshot at this index releases nothing.
+    Skipped(u64),
+    /// Time has passed, or space is low.
+    Periodic,
 }

@@ -1,7 +1,7 @@
 //! The WAL's own thread: it writes and syncs while RaftActor goes on, so that a disk that takes its
 //! time holds up neither heartbeats nor elections. What has gathered meanwhile shares the next
 //! sync. A member without others, whose few callers all wait for the disk, has no use for that: its
-//! RaftActor writes itself, which saves them two changes of threads.
+//! RaftActor writes itself, which saves them two thread switches.
 //!
 //! What a member does while its disk hangs is for its lifecycle to say (`cluster/lifecycle.rs`).
 
@@ -30,7 +30,7 @@ const PEER_WAIT_MAX: Duration = Duration::from_secs(1);
 type Run = Box<dyn FnOnce(&mut Wal) -> Result<(), WalError> + Send>;
 
 enum Job {
-    /// Records of raft's turn with this number.
+    /// The records of the Ready with this number.
     Save {
         number: u64,
         hard_state: Option<HardState>,
@@ -56,9 +56,9 @@ impl Job {
 struct Queue {
     jobs: VecDeque<Job>,
     bytes: usize,
-    /// Since when the thread has been at what it is at.
+    /// When the current write began.
     busy_since: Option<Instant>,
-    over: bool,
+    is_closed: bool,
 }
 
 struct Writer {
@@ -67,12 +67,12 @@ struct Writer {
     /// Written only under the lock of `wal`.
     state: Publisher<PublishedWal>,
     /// Held to hand over work or to take it, never while the disk works.
-    desk: Mutex<Queue>,
+    queue: Mutex<Queue>,
     work: Condvar,
     done: Condvar,
 }
 
-/// RaftActor's end of it. When it goes, the thread ends with what it has.
+/// RaftActor's end of the queue. When it is dropped, the thread finishes its jobs and exits.
 pub(super) struct LogWriter {
     writer: Arc<Writer>,
     spare: Arc<Spare>,
@@ -87,8 +87,8 @@ impl LogWriter {
         clock: Arc<dyn Clock>,
     ) -> LogWriter {
         let spare = wal.spare();
-        let (wal, desk) = (Mutex::new(wal), Mutex::default());
-        let writer = Writer { wal, state, desk, work: Condvar::new(), done: Condvar::new() };
+        let (wal, queue) = (Mutex::new(wal), Mutex::default());
+        let writer = Writer { wal, state, queue, work: Condvar::new(), done: Condvar::new() };
         LogWriter { writer: Arc::new(writer), spare, clock, thread: None }
     }
 
@@ -123,8 +123,7 @@ impl LogWriter {
 
     /// Hands over what is to be saved; `WalSynced::Ready` follows. Waits while too much is on its
     /// way.
-    pub(super) fn save(&self, number: u64, hard_state: Option<&HardState>, entries: &[Entry]) {
-        let (hard_state, entries) = (hard_state.copied(), entries.to_vec());
+    pub(super) fn save(&self, number: u64, hard_state: Option<HardState>, entries: Vec<Entry>) {
         self.push(Job::Save { number, hard_state, entries });
     }
 
@@ -163,38 +162,38 @@ impl LogWriter {
             return true;
         }
         let bytes = entries.iter().map(|entry| entry.data.len()).sum::<usize>();
-        let mut desk = self.writer.desk.lock();
-        while desk.bytes > PEER_QUEUE_BYTES_MAX {
-            let since = desk.busy_since.unwrap_or_else(|| self.clock.now());
-            if self.writer.done.wait_until(&mut desk, since + PEER_WAIT_MAX).timed_out() {
+        let mut queue = self.writer.queue.lock();
+        while queue.bytes > PEER_QUEUE_BYTES_MAX {
+            let since = queue.busy_since.unwrap_or_else(|| self.clock.now());
+            if self.writer.done.wait_until(&mut queue, since + PEER_WAIT_MAX).timed_out() {
                 return false;
             }
         }
-        let queued = desk.bytes;
-        drop(desk);
+        let queued = queue.bytes;
+        drop(queue);
         self.spare.has_space_for((queued + bytes) as u64)
     }
 
     /// Since when the disk has been at work; `None` if it has nothing to do.
     pub(super) fn busy_since(&self) -> Option<Instant> {
-        let desk = self.writer.desk.lock();
-        desk.busy_since.or_else(|| (!desk.jobs.is_empty()).then(|| self.clock.now()))
+        let queue = self.writer.queue.lock();
+        queue.busy_since.or_else(|| (!queue.jobs.is_empty()).then(|| self.clock.now()))
     }
 
     fn push(&self, job: Job) {
-        let mut desk = self.writer.desk.lock();
-        while desk.bytes > LOG_UNSAVED_BYTES_MAX {
-            self.writer.done.wait(&mut desk);
+        let mut queue = self.writer.queue.lock();
+        while queue.bytes > LOG_UNSAVED_BYTES_MAX {
+            self.writer.done.wait(&mut queue);
         }
-        desk.bytes += job.bytes();
-        desk.jobs.push_back(job);
+        queue.bytes += job.bytes();
+        queue.jobs.push_back(job);
         self.writer.work.notify_one();
     }
 }
 
 impl Drop for LogWriter {
     fn drop(&mut self) {
-        self.writer.desk.lock().over = true;
+        self.writer.queue.lock().is_closed = true;
         self.writer.work.notify_one();
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
@@ -213,32 +212,32 @@ impl Writer {
                     rt::fatal(&format!("failed to write the WAL: {error}"));
                 });
             {
-                let mut desk = self.desk.lock();
-                desk.bytes -= bytes;
-                desk.busy_since = None;
+                let mut queue = self.queue.lock();
+                queue.bytes -= bytes;
+                queue.busy_since = None;
                 self.done.notify_all();
             }
-            // IMPORTANT: after the desk says so, since what waits for the disk looks there once
-            // more when it is told.
+            // IMPORTANT: after the queue shows an idle disk, since RaftActor checks it when it
+            // gets this message.
             raft.send(WalSynced::Ready(saved));
         }
     }
 
     /// Waits for work and takes all there is.
     fn take(&self, clock: &dyn Clock) -> Option<VecDeque<Job>> {
-        let mut desk = self.desk.lock();
-        while desk.jobs.is_empty() {
-            if desk.over {
+        let mut queue = self.queue.lock();
+        while queue.jobs.is_empty() {
+            if queue.is_closed {
                 return None;
             }
-            self.work.wait(&mut desk);
+            self.work.wait(&mut queue);
         }
-        desk.busy_since = Some(clock.now());
-        Some(std::mem::take(&mut desk.jobs))
+        queue.busy_since = Some(clock.now());
+        Some(std::mem::take(&mut queue.jobs))
     }
 }
 
-/// The newest of raft's turns that was saved, 0 if none was.
+/// Runs the jobs with one fsync. Returns the newest Ready among them, or 0.
 fn work(
     wal: &mut Wal,
     jobs: VecDeque<Job>,

@@ -14,11 +14,14 @@ use tokio::sync::oneshot;
 /// Receives the result of a proposal, once this member has applied it.
 pub type Waiter = oneshot::Sender<Result<Reply>>;
 
+/// Receives a read index.
+pub type ReadWaiter = oneshot::Sender<Result<u64>>;
+
 /// An item of the [`RequestQueue`](super::RequestQueue).
 pub enum RaftRequest {
     Propose(Proposal<Waiter>),
     /// Asks for an index at or above everything that was committed before the request.
-    ReadIndex(oneshot::Sender<Result<u64>>),
+    ReadIndex(ReadWaiter),
     /// Entries that only the leader of `term` may propose. They are never forwarded, and are
     /// dropped unless a quorum confirms this member's leadership after they arrived.
     ProposeAsLeader {

@@ -1,36 +1,37 @@
 //! RaftActor owns Raft's state and, through a thread of its own, the WAL. Requests queue up while
 //! that thread writes, and one flush proposes, persists and sends for all of them.
 //!
-//! This file runs [`RaftState`] on actix, with the real disk and network (`io.rs`). The peers'
-//! streams are read and written on the same thread, so the actor yields even under a flood.
+//! This file runs [`RaftState`] on actix, with the real disk and network (`wal_io.rs`). The
+//! peers' streams are read and written on the same thread, so the actor yields under any load.
 
 pub(crate) mod handle;
-mod io;
+pub(crate) mod io;
 mod log_writer;
 pub(crate) mod messages;
 pub(crate) mod queue;
 mod retention;
 pub(crate) mod state;
+mod wal_io;
 
 #[doc(hidden)]
 #[allow(deprecated)]
 pub use crate::deprecated::actors::RaftParts as Parts;
 pub(crate) use handle::{RaftHandle, RaftTiming};
-pub(crate) use io::RaftFiles;
-pub(crate) use messages::{ToRaft, Waiter, WalSynced};
+pub(crate) use messages::{ToRaft, WalSynced};
 pub(crate) use queue::RequestQueue;
 pub(crate) use retention::RetentionConfig;
 pub(crate) use state::{RaftLinks, RaftState};
+pub(crate) use wal_io::RaftFiles;
 
 use crate::actors::rt;
 use actix::{Actor, AsyncContext, Context, Handler, WrapFuture as _};
-use io::RaftIo;
 use rusd_base::limits;
 use rusd_raft::driver::Driver;
 use rusd_rafthttp::Transport;
 use rusd_storage::markers::LostEntryMarker;
 use rusd_storage::wal::WalReader;
 use std::time::Duration;
+use wal_io::WalIo;
 
 /// How long requests wait at most for a full batch.
 const BATCH_WAIT_MAX: Duration = Duration::from_millis(2);
@@ -41,7 +42,7 @@ const FLUSHES_PER_YIELD: u32 = 32;
 /// See the module. A panic, or an error of the WAL, ends the process.
 pub struct RaftActor {
     state: RaftState<WalReader>,
-    io: RaftIo,
+    io: WalIo,
     own: RaftHandle,
     has_batch_timer: bool,
     /// Counts up to [`FLUSHES_PER_YIELD`].
@@ -59,7 +60,7 @@ impl RaftActor {
         let (own, lost) = (links.own.clone(), files.loss_marker.as_ref());
         RaftActor {
             state: RaftState::new(driver, lost.and_then(LostEntryMarker::read), links),
-            io: RaftIo::new(files, transport, own.clone()),
+            io: WalIo::new(files, transport, own.clone()),
             own,
             has_batch_timer: false,
             flushes: 0,
@@ -68,7 +69,7 @@ impl RaftActor {
 
     fn run<T>(
         &mut self,
-        step: impl FnOnce(&mut RaftState<WalReader>, &mut RaftIo) -> Result<T, String>,
+        step: impl FnOnce(&mut RaftState<WalReader>, &mut WalIo) -> Result<T, String>,
     ) -> T {
         let result = rt::or_abort("RaftActor", || step(&mut self.state, &mut self.io));
         result.unwrap_or_else(|error| rt::fatal(&error))

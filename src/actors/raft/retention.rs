@@ -3,7 +3,7 @@
 //! A follower that needs released entries gets a snapshot instead. Until a while after that, the
 //! log keeps what it has. See docs/decisions/install-by-swap.md for the receiver's side.
 
-use super::state::Raft;
+use super::io::Raft;
 use crate::actors::node_state::NodeState;
 use rusd_base::ids::MemberId;
 use rusd_base::release;

@@ -1,23 +1,24 @@
 //! What RaftActor does with each message, and with the effects that [`RaftNode`] returns.
 //!
-//! It needs no runtime, and reaches the disk and the network only through [`RaftPorts`]. An error
+//! It needs no runtime, and reaches the disk and the network only through [`RaftIo`]. An error
 //! is the disk's or the log's, and the member must exit.
 
 use super::handle::{QUIET_TICKS_MAX, RaftHandle};
-use super::messages::{RaftRequest, ToRaft, Waiter, WalSynced};
+use super::io::{LogCompaction, Raft, RaftIo};
+use super::messages::{RaftRequest, ReadWaiter, ToRaft, Waiter, WalSynced};
 use super::queue::RequestReceiver;
-use crate::actors::lease_keeper::LeaseHandle;
+use crate::actors::lease_keeper::handle::LeaseHandle;
 use crate::actors::node_state::{PublishedRaft, Publisher};
-use crate::actors::store::StoreHandle;
+use crate::actors::store::handle::StoreHandle;
 use rusd_base::error::Error;
 use rusd_base::{failpoint, release};
-use rusd_cluster::members::{Member, PeerChange};
+use rusd_cluster::members::PeerChange;
 use rusd_obs::log::known;
 use rusd_obs::metrics::metrics;
-use rusd_pb::raftpb::{ConfState, Entry};
-use rusd_raft::driver::{Driver, Standing};
+use rusd_raft::driver::{Driver, NodeStatus};
+use rusd_raft::effect::RaftEffect;
 use rusd_raft::log::Archive;
-use rusd_raft::node::{Acknowledged, Deed as Effect, Gone, Outside, Proposal, RaftNode};
+use rusd_raft::node::{Acknowledged, Cancellation, Proposal, RaftNode};
 use rusd_state::replica::AppliedChange;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -30,40 +31,6 @@ const HEARTBEAT_LATE_TICKS: u32 = 2;
 const TICK_EARLY_MAX: Duration = Duration::from_millis(1);
 /// Batches that one flush takes from the queue. Later requests send the next flush.
 const BATCHES_PER_FLUSH_MAX: u32 = 16;
-
-type ReadWaiter = oneshot::Sender<Result<u64, Error>>;
-
-/// Raft's node as RaftActor runs it, on the log `L`.
-pub type Raft<L> = RaftNode<L, Waiter, ReadWaiter>;
-
-/// The WAL and the transport. [`Outside`] has what a Ready needs of them.
-pub trait RaftPorts<L: Archive>: Outside {
-    /// Called before each flush. With `is_allowed`, saves may block the caller for a short time.
-    fn allow_inline_saves(&mut self, is_allowed: bool);
-    /// Whether the WAL can take a peer's entries.
-    fn has_space_for(&self, entries: &[Entry]) -> bool;
-    /// Delivers `event` once everything that was saved before is durable.
-    fn after_sync(&mut self, event: WalSynced);
-    /// Persists, or clears, the proof that the log has lost an acknowledged entry.
-    fn save_lost_entry(&mut self, entry: Option<Acknowledged>);
-    /// Records the member's own snapshot in the WAL, and then delivers [`WalSynced::Snapshot`].
-    fn record_snapshot(&mut self, index: u64, term: u64, conf_state: ConfState);
-    /// Releases the entries that are no longer needed.
-    fn compact_log(&mut self, raft: &mut Raft<L>, cause: LogCompaction);
-    fn change_peer(&mut self, change: PeerChange);
-    fn replace_peers(&mut self, members: Vec<Member>);
-}
-
-/// Why the log may be compacted.
-#[derive(Clone, Copy, Debug)]
-pub enum LogCompaction {
-    /// The WAL has a snapshot at this index, the member's own or the leader's.
-    Snapshot(u64),
-    /// The member's own snapshot at this index releases nothing.
-    Skipped(u64),
-    /// Time has passed, or space is low.
-    Periodic,
-}
 
 /// The queue that RaftActor reads, and what it writes to.
 pub struct RaftLinks {
@@ -78,7 +45,7 @@ pub struct RaftLinks {
 pub struct RaftState<L: Archive> {
     pub raft: Raft<L>,
     links: RaftLinks,
-    /// What [`RaftPorts::save_lost_entry`] was given last.
+    /// What [`RaftIo::save_lost_entry`] was given last.
     saved_loss: Option<Acknowledged>,
     last_tick: Instant,
     last_sweep: Instant,
@@ -88,9 +55,11 @@ impl<L: Archive> RaftState<L> {
     /// Takes over a recovered driver, and the proof of a lost entry if the disk has one.
     pub fn new(driver: Driver<L>, lost: Option<Acknowledged>, links: RaftLinks) -> RaftState<L> {
         let now = links.own.clock().now();
-        let gone = Gone { proposer: Waiter::is_closed, reader: ReadWaiter::is_closed };
+        let is_cancelled =
+            Cancellation { proposer: Waiter::is_closed, reader: ReadWaiter::is_closed };
         let election_timeout = links.own.timing().election_timeout;
-        let mut raft = RaftNode::new(driver, gone, now).with_election_timeout(election_timeout);
+        let mut raft =
+            RaftNode::new(driver, is_cancelled, now).with_election_timeout(election_timeout);
         if let Some(entry) = lost {
             tracing::warn!(
                 "acknowledged-index" = entry.index,
@@ -102,30 +71,26 @@ impl<L: Archive> RaftState<L> {
         RaftState { raft, links, saved_loss: lost, last_tick: now, last_sweep: now }
     }
 
-    pub fn start(&mut self, ports: &mut impl RaftPorts<L>) -> Result<(), String> {
+    pub fn start(&mut self, io: &mut impl RaftIo<L>) -> Result<(), String> {
         self.raft.begin();
-        self.flush(ports)
+        self.flush(io)
     }
 
     /// Handles a message. Returns whether the caller must queue a [`ToRaft::Flush`]: behind the
     /// messages that wait, so that they all share it.
-    pub fn handle(
-        &mut self,
-        message: ToRaft,
-        ports: &mut impl RaftPorts<L>,
-    ) -> Result<bool, String> {
+    pub fn handle(&mut self, message: ToRaft, io: &mut impl RaftIo<L>) -> Result<bool, String> {
         match message {
             ToRaft::Flush => {
                 self.links.requests.disarm();
-                self.tick_if_due(ports)?;
-                return self.flush(ports).map(|()| false);
+                self.tick_if_due(io)?;
+                return self.flush(io).map(|()| false);
             }
             ToRaft::Step { message, done } => {
                 // The sender repeats what is dropped, while a write that fails ends the process.
-                let has_space = ports.has_space_for(&message.entries);
+                let has_space = io.has_space_for(&message.entries);
                 let stepped = if has_space { self.raft.step(message) } else { Ok(()) };
                 if stepped.is_err() {
-                    self.report_log_health(ports);
+                    self.report_log_health(io);
                 }
                 let _ = done.send(stepped.map_err(|refused| refused.to_string()));
             }
@@ -137,19 +102,20 @@ impl<L: Archive> RaftState<L> {
             }
             ToRaft::Changed(changes) => {
                 // Raft may act on a change only when no crash can make the member forget it.
-                self.raft.secure_changes(ports)?;
-                ports.after_sync(WalSynced::Changes(changes));
+                let append = self.raft.driver.persist_commit();
+                self.run_effects([append], io)?;
+                io.after_sync(WalSynced::Changes(changes));
                 return Ok(false);
             }
             ToRaft::Installed { index, members } => {
-                ports.replace_peers(members);
-                ports.compact_log(&mut self.raft, LogCompaction::Snapshot(index));
+                io.replace_peers(members);
+                io.compact_log(&mut self.raft, LogCompaction::Snapshot(index));
             }
             ToRaft::SnapSaved { index, term, conf_state } => {
                 failpoint::hit(failpoint::SNAP_RECORD);
                 match self.raft.is_overtaken(index) {
-                    true => ports.compact_log(&mut self.raft, LogCompaction::Skipped(index)),
-                    false => ports.record_snapshot(index, term, conf_state),
+                    true => io.compact_log(&mut self.raft, LogCompaction::Skipped(index)),
+                    false => io.record_snapshot(index, term, conf_state),
                 }
                 return Ok(false);
             }
@@ -158,7 +124,7 @@ impl<L: Archive> RaftState<L> {
                 self.raft.snapshot_sent(to, delivered, keeps_log, self.now());
             }
             ToRaft::Stop(done) => {
-                self.stop(ports)?;
+                self.stop(io)?;
                 let _ = done.send(());
                 return Ok(false);
             }
@@ -167,30 +133,26 @@ impl<L: Archive> RaftState<L> {
     }
 
     /// Handles a report of the WAL's writer. Returns the same as [`RaftState::handle`].
-    pub fn synced(
-        &mut self,
-        event: WalSynced,
-        ports: &mut impl RaftPorts<L>,
-    ) -> Result<bool, String> {
+    pub fn synced(&mut self, event: WalSynced, io: &mut impl RaftIo<L>) -> Result<bool, String> {
         match event {
             WalSynced::Ready(number) => {
-                self.raft.saved(number, ports);
-                self.flush(ports)?;
+                self.on_persisted(number, io)?;
+                self.flush(io)?;
             }
             WalSynced::Changes(changes) => {
-                self.apply_changes(changes, ports)?;
+                self.apply_changes(changes, io)?;
                 return Ok(self.links.requests.arm());
             }
-            WalSynced::Snapshot(index) => self.snapshot_recorded(index, ports),
+            WalSynced::Snapshot(index) => self.snapshot_recorded(index, io),
         }
         Ok(false)
     }
 
     /// Ticks if that is due, and flushes all requests, even if they are no full batch.
-    pub fn on_timer(&mut self, ports: &mut impl RaftPorts<L>) -> Result<(), String> {
-        self.tick_if_due(ports)?;
+    pub fn on_timer(&mut self, io: &mut impl RaftIo<L>) -> Result<(), String> {
+        self.tick_if_due(io)?;
         self.take_requests();
-        self.flush(ports)
+        self.flush(io)
     }
 
     /// The time until [`RaftState::on_timer`] is due for a tick.
@@ -203,11 +165,11 @@ impl<L: Archive> RaftState<L> {
         self.links.own.clock().now()
     }
 
-    fn flush(&mut self, ports: &mut impl RaftPorts<L>) -> Result<(), String> {
+    fn flush(&mut self, io: &mut impl RaftIo<L>) -> Result<(), String> {
         failpoint::hit(failpoint::RAFT_FLUSH);
         // A single member with few callers has nothing else to do while it writes.
-        let is_inline = self.raft.standing().is_alone && !self.links.own.is_busy();
-        ports.allow_inline_saves(is_inline);
+        let is_inline = self.raft.status().is_alone && !self.links.own.is_busy();
+        io.allow_inline_writes(is_inline);
         let mut batches = 0;
         loop {
             if (is_inline || batches < BATCHES_PER_FLUSH_MAX) && self.links.own.queue.has_batch() {
@@ -215,8 +177,9 @@ impl<L: Archive> RaftState<L> {
                 self.take_requests();
             }
             let (now, applied) = (self.now(), self.links.state.store.applied_index());
-            let Some(effects) = self.raft.turn(now, applied, ports)? else { return Ok(()) };
-            effects.into_iter().for_each(|effect| self.run_effect(effect));
+            let ready = self.raft.ready(now, applied, io.busy_since(), || io.unique_id());
+            let Some(effects) = ready else { return Ok(()) };
+            self.run_effects(effects, io)?;
         }
     }
 
@@ -247,48 +210,67 @@ impl<L: Archive> RaftState<L> {
         }
     }
 
-    fn run_effect(&mut self, effect: Effect<Waiter, ReadWaiter>) {
-        match effect {
-            Effect::Tell(work) => self.links.store.apply(work),
-            Effect::ReadAt(index, waiters) => {
-                for waiter in waiters {
-                    let _ = waiter.send(Ok(index));
-                }
-            }
-            Effect::Stands(before) => self.publish_standing(before),
-            Effect::LeaderChanged(waiters) => {
-                metrics().read_indexes_failed.inc();
-                fail(waiters, Error::LeaderChanged);
-            }
-            Effect::Dropped(waiters) => fail(waiters, Error::Timeout),
-        }
+    fn on_persisted(&mut self, ready: u64, io: &mut impl RaftIo<L>) -> Result<(), String> {
+        let effects = self.raft.on_persisted(ready);
+        self.run_effects(effects, io)
     }
 
-    fn publish_standing(&mut self, before: Standing) {
-        let (standing, state) = (self.raft.standing(), &self.links.state);
-        if standing.is_leader && !standing.is_alone {
+    fn run_effects(
+        &mut self,
+        effects: impl IntoIterator<Item = RaftEffect<Waiter, ReadWaiter>>,
+        io: &mut impl RaftIo<L>,
+    ) -> Result<(), String> {
+        for effect in effects {
+            match effect {
+                RaftEffect::PublishStatus(before) => self.publish_status(before),
+                RaftEffect::Send(messages) => io.send(messages),
+                RaftEffect::Append { ready, hard_state, entries } => {
+                    if io.append(ready, hard_state, entries)? {
+                        self.on_persisted(ready, io)?;
+                    }
+                }
+                RaftEffect::PersistSnapshot(snapshot) => io.persist_snapshot(&snapshot)?,
+                RaftEffect::Sync => io.sync(),
+                RaftEffect::ToStore(work) => self.links.store.apply(work),
+                RaftEffect::ReadIndex(index, waiters) => {
+                    waiters.into_iter().for_each(|waiter| _ = waiter.send(Ok(index)));
+                }
+                RaftEffect::CountSlowRead => metrics().slow_read_indexes.inc(),
+                RaftEffect::FailReads(waiters) => {
+                    metrics().read_indexes_failed.inc();
+                    fail(waiters, Error::LeaderChanged);
+                }
+                RaftEffect::FailProposals(waiters) => fail(waiters, Error::Timeout),
+            }
+        }
+        Ok(())
+    }
+
+    fn publish_status(&mut self, before: NodeStatus) {
+        let (status, state) = (self.raft.status(), &self.links.state);
+        if status.is_leader && !status.is_alone {
             let is_tracking = before.is_leader && !before.is_alone;
             let known = if is_tracking { before.committed } else { state.store.applied_index() };
             state.publish_committed(&self.raft.driver.committed_after(known));
         }
-        state.publish_standing(standing);
-        if standing.is_leader && !before.is_leader {
-            let (member, term) = (state.member_id, standing.term);
+        state.publish_status(status);
+        if status.is_leader && !before.is_leader {
+            let (member, term) = (state.member_id, status.term);
             tracing::info!(term, "{member} {} {term}", known::LEADS);
         }
-        if before.is_leader && !standing.is_leader {
+        if before.is_leader && !status.is_leader {
             self.links.leases.demoted(before.term);
         }
-        if standing.leader != before.leader {
+        if status.leader != before.leader {
             state.publish_leader_change(self.now());
         }
     }
 
-    fn tick_if_due(&mut self, ports: &mut impl RaftPorts<L>) -> Result<(), String> {
+    fn tick_if_due(&mut self, io: &mut impl RaftIo<L>) -> Result<(), String> {
         let (now, interval) = (self.now(), self.links.own.timing().tick_interval);
         let Some(due) = tick_due(self.last_tick, interval, now) else { return Ok(()) };
         let passed = now.saturating_duration_since(std::mem::replace(&mut self.last_tick, due));
-        if self.raft.standing().is_leader && passed > HEARTBEAT_LATE_TICKS * interval {
+        if self.raft.status().is_leader && passed > HEARTBEAT_LATE_TICKS * interval {
             self.warn_of_late_heartbeat(passed);
         }
         let state = &self.links.state;
@@ -297,17 +279,16 @@ impl<L: Archive> RaftState<L> {
         }
         state.publish_tick(now);
         self.raft.follow_lifecycle(state.lifecycle.get(), &state.disk.status().successors);
-        if self.raft.tick(now, ports)? {
-            metrics().slow_read_indexes.inc();
-        }
-        self.report_log_health(ports);
+        let effects = self.raft.on_tick(now, io.busy_since())?;
+        self.run_effects(effects, io)?;
+        self.report_log_health(io);
         let is_sweep_due = now.duration_since(self.last_sweep) >= SWEEP_INTERVAL;
         if is_sweep_due {
             self.last_sweep = now;
             self.raft.sweep();
         }
         if is_sweep_due || self.links.state.disk.is_space_low() {
-            ports.compact_log(&mut self.raft, LogCompaction::Periodic);
+            io.compact_log(&mut self.raft, LogCompaction::Periodic);
         }
         Ok(())
     }
@@ -324,11 +305,11 @@ impl<L: Archive> RaftState<L> {
         }
     }
 
-    fn report_log_health(&mut self, ports: &mut impl RaftPorts<L>) {
+    fn report_log_health(&mut self, io: &mut impl RaftIo<L>) {
         self.links.state.report_log_health(self.raft.log_health());
         let entry = self.raft.lost_entry();
         if std::mem::replace(&mut self.saved_loss, entry) != entry {
-            ports.save_lost_entry(entry);
+            io.save_lost_entry(entry);
         }
     }
 
@@ -336,7 +317,7 @@ impl<L: Archive> RaftState<L> {
     fn apply_changes(
         &mut self,
         changes: Vec<AppliedChange<Waiter>>,
-        ports: &mut impl RaftPorts<L>,
+        io: &mut impl RaftIo<L>,
     ) -> Result<(), String> {
         let applied = self.links.state.store.applied_index();
         if changes.iter().any(|it| matches!(it.changed.outcome, Ok(PeerChange::Add(_)))) {
@@ -345,22 +326,22 @@ impl<L: Archive> RaftState<L> {
             self.raft.driver.compact(self.links.state.store.outdated_index());
         }
         let for_raft = changes.iter().map(|c| (c.index, &c.changed.change, &c.changed.conf_state));
-        let effects = self.raft.take_changes(for_raft, applied)?;
+        let effects = self.raft.apply_changes(for_raft, applied)?;
         let mut responses = Vec::new();
         for AppliedChange { index, changed, answer } in changes {
             if !self.raft.is_overtaken(index) {
-                ports.change_peer(changed.outcome.unwrap_or(PeerChange::None));
+                io.change_peer(changed.outcome.unwrap_or(PeerChange::None));
             }
             responses.extend(answer);
         }
-        effects.into_iter().for_each(|effect| self.run_effect(effect));
+        self.run_effects(effects, io)?;
         for (waiter, result) in responses {
             let _ = waiter.send(result);
         }
         Ok(())
     }
 
-    fn snapshot_recorded(&mut self, index: u64, ports: &mut impl RaftPorts<L>) {
+    fn snapshot_recorded(&mut self, index: u64, io: &mut impl RaftIo<L>) {
         let state = &self.links.state;
         if let (true, Some(target)) = (state.publish_snapshot(index), &*state.store.downgrade()) {
             tracing::info!(
@@ -379,17 +360,17 @@ impl<L: Archive> RaftState<L> {
         } else {
             LogCompaction::Snapshot(index)
         };
-        ports.compact_log(&mut self.raft, cause);
+        io.compact_log(&mut self.raft, cause);
     }
 
     /// Persists the last proposals, and then the commit index that they have reached.
-    fn stop(&mut self, ports: &mut impl RaftPorts<L>) -> Result<(), String> {
+    fn stop(&mut self, io: &mut impl RaftIo<L>) -> Result<(), String> {
         self.take_requests();
-        self.flush(ports)?;
-        ports.sync()?;
-        self.synced(WalSynced::Ready(u64::MAX), ports)?;
-        self.raft.driver.save_commit(ports)?;
-        ports.sync()
+        self.flush(io)?;
+        io.sync();
+        self.synced(WalSynced::Ready(u64::MAX), io)?;
+        let append = self.raft.driver.persist_new_commit();
+        self.run_effects(append.into_iter().chain([RaftEffect::Sync]), io)
     }
 }
 

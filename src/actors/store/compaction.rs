@@ -1,31 +1,29 @@
-//! Compaction, a step at a time, after its entry has marked the revision: a thread of the blocking
-//! pool looks at rows, which may have to wait for the engine's disk; this actor takes out what it
-//! has found, and pauses. The wait is not for the rows alone: fjall syncs a new list of its tables
-//! under the lock that a scan needs.
+//! Paces a compaction. In each step another thread scans rows, since that may wait for the disk.
+//! StoreActor then removes those that are obsolete, and pauses.
 
-use super::StoreActor;
-use crate::actors::rt;
-use actix::{AsyncContext, Context, Handler, Message};
-use rusd_base::failpoint;
+use super::io::StoreIo;
+use rusd_base::clock::Clock;
 use rusd_base::pacer::FOREGROUND_WINDOW;
-use rusd_base::threads;
 use rusd_mvcc::backend::BackendError;
-use rusd_mvcc::{CompactProgress, CutOff, Looked};
+use rusd_mvcc::{CompactProgress, Looked as ScanResult};
+use rusd_obs::log::known;
+use rusd_obs::metrics::metrics;
+use rusd_state::apply::Machine;
 use std::time::{Duration, Instant};
 
-/// How often a compaction looks whether etcd's database file has given up what was taken out.
-const FILE_LOOK_INTERVAL: Duration = Duration::from_millis(10);
+/// How often a compaction checks whether the checkpointer has caught up with it.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Longest wait of a compaction for the saved index. The checkpointer may be busy for much longer.
 const INDEX_WAIT_MAX: Duration = Duration::from_secs(2);
 /// A batch is done in steps of no more rows, since writes wait for a processor meanwhile. The
-/// pauses between them are no longer than this, and are taken from the one behind the batch.
+/// pauses between them are no longer than this, and are taken from the one after the batch.
 const STEP_ROWS_MAX: usize = 256;
 const STEP_PAUSE_MAX: Duration = Duration::from_millis(2);
 /// Pauses up to etcd's default are for the sake of writes, and are left out while there are none.
 /// A longer one is the operator's wish.
 const OPTIONAL_PAUSE_MAX: Duration = Duration::from_millis(10);
 
-/// Rows of the step with this number, from 0, and the pause behind it.
+/// Rows of the step with this number, from 0, and the pause after it.
 fn step(number: usize, batch_rows: usize, batch_pause: Duration) -> (usize, Duration) {
     let steps = u32::try_from(batch_rows.div_ceil(STEP_ROWS_MAX)).unwrap_or(u32::MAX).max(1);
     let short = (batch_pause / steps).min(STEP_PAUSE_MAX);
@@ -35,134 +33,93 @@ fn step(number: usize, batch_rows: usize, batch_pause: Duration) -> (usize, Dura
     }
 }
 
-/// What this actor tells itself.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub(super) enum Compaction {
-    /// To begin a step, if there is something to compact.
-    Step,
-    /// What a look that began then has found to do.
-    Looked(Instant, Looked),
+pub struct Compaction {
+    batch_rows: usize,
+    batch_pause: Duration,
+    /// When entries were last applied.
+    pub(super) applied_at: Instant,
+    /// The steps that the running compaction has finished.
+    steps: usize,
+    /// When it began, and when its current step did.
+    began: Option<Instant>,
+    step_began: Instant,
+    /// Since when it has waited for the saved index.
+    index_awaited_since: Option<Instant>,
 }
 
-impl StoreActor {
-    /// A compaction that a stop interrupted goes on.
-    pub(super) fn resume_compacting(&self, ctx: &mut Context<Self>) {
-        if let Some(revision) = self.store.replica.state.machine.compaction_pending() {
-            tracing::info!("scheduled-compact-revision" = revision, "resume scheduled compaction");
-        }
-        ctx.notify(Compaction::Step);
-    }
-
-    fn step_at_hand(&self) -> (usize, Duration) {
-        step(self.compact_steps, self.pace.compact_rows, self.pace.compact_pause)
-    }
-
-    /// Whether a compaction is to wait until the checkpointer has brought the saved index up to
-    /// its revision, so that a restart stays fast.
-    fn waits_for_index(&mut self) -> bool {
-        if !self.store.replica.state.machine.reader().needs_index_part_before_compaction() {
-            self.index_awaited_since = None;
-            return false;
-        }
-        let now = self.pace.clock.now();
-        now - *self.index_awaited_since.get_or_insert(now) < INDEX_WAIT_MAX
-    }
-
-    /// Has a thread look at the next rows. It drops on the way what the last step has cut off.
-    fn compact_step(&mut self, ctx: &mut Context<Self>) {
-        failpoint::hit(failpoint::COMPACT_STEP);
-        if !self.store.replica.has_store() {
-            return;
-        }
-        let (rows, _) = self.step_at_hand();
-        let waits_for_index = self.waits_for_index();
-        let machine = &mut self.store.replica.state.machine;
-        if waits_for_index || !machine.may_remove() {
-            ctx.notify_later(Compaction::Step, FILE_LOOK_INTERVAL);
-            return;
-        }
-        let cut_off = machine.take_cut_off();
-        let Some(look) = machine.compaction_look(rows) else {
-            self.publish_compacted();
-            drop_elsewhere(cut_off);
-            return;
-        };
-        let (begin, to) = (self.pace.clock.now(), ctx.address());
-        drop(threads::blocking(move || {
-            rt::or_abort("StoreActor", || {
-                drop(cut_off);
-                to.do_send(Compaction::Looked(begin, look.run()));
-            });
-        }));
-    }
-
-    fn compacted(&mut self, begin: Instant, looked: Looked, ctx: &mut Context<Self>) {
-        let revision = looked.revision();
-        let progress = match self.store.replica.state.machine.compacted(looked) {
-            Ok(progress) => progress,
-            Err(error) => {
-                return self.give_up(BackendError(format!("failed to compact: {}", error.0)), ctx);
-            }
-        };
-        self.timings.compacted(revision, begin, progress);
-        let (_, pause) = self.step_at_hand();
-        self.compact_steps =
-            if progress == CompactProgress::More { self.compact_steps + 1 } else { 0 };
-        let is_idle = begin >= self.applied_at + FOREGROUND_WINDOW;
-        match progress {
-            CompactProgress::More if is_idle && self.pace.compact_pause <= OPTIONAL_PAUSE_MAX => {
-                ctx.notify(Compaction::Step);
-            }
-            CompactProgress::More => {
-                ctx.notify_later(Compaction::Step, pause);
-            }
-            CompactProgress::Done => {
-                drop_elsewhere(self.store.replica.state.machine.take_cut_off());
-                self.log_hash(revision);
-            }
-            CompactProgress::Void => {}
-        }
-        self.publish_compacted();
-    }
-
-    /// A compaction has left a hash, unless it was interrupted
-    /// (etcd v3.5.17 `mvcc/hash.go` Store).
-    fn log_hash(&self, revision: i64) {
-        let hashes = self.store.replica.state.machine.reader().hashes();
-        if let Some(hash) = hashes.iter().find(|hash| hash.revision == revision) {
-            tracing::info!(
-                hash = hash.hash,
-                revision,
-                "compact-revision" = hash.compact_revision,
-                "storing new hash"
-            );
+impl Compaction {
+    /// With `--compaction-batch-limit` and `--compaction-sleep-interval`.
+    pub fn new(batch_rows: usize, batch_pause: Duration, now: Instant) -> Compaction {
+        let (applied_at, step_began, began, index_awaited_since) = (now, now, None, None);
+        Compaction {
+            batch_rows,
+            batch_pause,
+            applied_at,
+            steps: 0,
+            began,
+            step_began,
+            index_awaited_since,
         }
     }
 
-    fn publish_compacted(&self) {
-        self.store
-            .links
-            .state
-            .publish_compacted(self.store.replica.state.machine.finished_compact_revision());
+    /// Starts the next scan, if a compaction is scheduled and may go on.
+    pub(super) fn begin_step<F>(
+        &mut self,
+        store: &mut Machine,
+        now: Instant,
+        io: &mut impl StoreIo<F>,
+    ) {
+        // A restart stays fast if the saved index reaches the compaction's revision first.
+        let needs_index = store.reader().needs_index_part_before_compaction();
+        self.index_awaited_since = needs_index.then(|| self.index_awaited_since.unwrap_or(now));
+        if self.index_awaited_since.is_some_and(|since| now - since < INDEX_WAIT_MAX)
+            || !store.may_remove()
+        {
+            return io.schedule_compaction(POLL_INTERVAL);
+        }
+        let (rows, _) = step(self.steps, self.batch_rows, self.batch_pause);
+        let (removed, scan) = (store.take_cut_off(), store.compaction_look(rows));
+        if scan.is_some() {
+            self.step_began = now;
+        }
+        io.scan(removed, scan);
     }
-}
 
-/// A key's history may be long.
-fn drop_elsewhere(cut_off: CutOff) {
-    if !cut_off.is_empty() {
-        drop(threads::blocking(move || drop(cut_off)));
-    }
-}
-
-impl Handler<Compaction> for StoreActor {
-    type Result = ();
-
-    fn handle(&mut self, told: Compaction, ctx: &mut Self::Context) {
-        rt::or_abort("StoreActor", || match told {
-            Compaction::Step => self.compact_step(ctx),
-            Compaction::Looked(begin, looked) => self.compacted(begin, looked, ctx),
-        });
+    /// Removes the rows that a scan has found, and schedules the next step.
+    pub(super) fn finish_step<F>(
+        &mut self,
+        store: &mut Machine,
+        scanned: ScanResult,
+        clock: &dyn Clock,
+        io: &mut impl StoreIo<F>,
+    ) -> Result<(), BackendError> {
+        let (revision, progress) = (scanned.revision(), store.compacted(scanned)?);
+        let (now, began) = (clock.now(), self.began.take().unwrap_or(self.step_began));
+        let steps = std::mem::take(&mut self.steps);
+        if progress == CompactProgress::Void {
+            // The store was replaced during the scan.
+            return Ok(());
+        }
+        metrics().db_compaction_pause.observe((now - self.step_began).as_millis() as f64);
+        if progress == CompactProgress::More {
+            (self.steps, self.began) = (steps + 1, Some(began));
+            let (_, pause) = step(steps, self.batch_rows, self.batch_pause);
+            let is_idle = self.step_began >= self.applied_at + FOREGROUND_WINDOW;
+            let skips_pause = is_idle && self.batch_pause <= OPTIONAL_PAUSE_MAX;
+            io.schedule_compaction(if skips_pause { Duration::ZERO } else { pause });
+            return Ok(());
+        }
+        io.scan(store.take_cut_off(), None);
+        let took = now - began;
+        metrics().db_compaction_total.observe(took.as_millis() as f64);
+        metrics().db_compaction_last.set(i64::try_from(clock.unix().as_secs()).unwrap_or(i64::MAX));
+        tracing::info!("compact-revision" = revision, ?took, "{}", known::COMPACTED);
+        // One that was interrupted leaves no hash (etcd v3.5.17 `mvcc/hash.go` Store).
+        if let Some(hash) = store.reader().hashes().iter().find(|hash| hash.revision == revision) {
+            let (hash, before) = (hash.hash, hash.compact_revision);
+            tracing::info!(hash, revision, "compact-revision" = before, "storing new hash");
+        }
+        Ok(())
     }
 }
 

@@ -2,10 +2,10 @@
 
 use super::messages::{AskTree, ToStore};
 use crate::actors::mailbox::Mailbox;
-use crate::actors::raft::Waiter;
+use crate::actors::raft::messages::Waiter;
 use crate::actors::watch_hub::feed::Feed;
 use rusd_base::error::{Error, Result};
-use rusd_raft::node::StoreWork;
+use rusd_raft::effect::StoreWork;
 use rusd_rafthttp::stores::Asked;
 use tokio::sync::oneshot;
 

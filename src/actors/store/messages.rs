@@ -1,13 +1,13 @@
 //! What StoreActor receives.
 
 use crate::actors::handle::tree::Events;
-use crate::actors::lease_keeper::ToLeaseKeeper;
-use crate::actors::raft::{ToRaft, Waiter};
+use crate::actors::lease_keeper::messages::ToLeaseKeeper;
+use crate::actors::raft::messages::{ToRaft, Waiter};
 use crate::actors::watch_hub::feed::Feed;
 use actix::{Message, Recipient};
 use bytes::Bytes;
 use rusd_cluster::v2::{self, Image, Stats, Watch};
-use rusd_raft::node::StoreWork;
+use rusd_raft::effect::StoreWork;
 use rusd_rafthttp::stores::Asked;
 use rusd_state::apply::Machine;
 use tokio::sync::oneshot;

@@ -1,57 +1,55 @@
 //! StoreActor owns the replicated state, and is its only writer.
 //!
-//! This file runs [`StoreState`] on actix, and carries out the [`StoreIo`] that it returns.
+//! This file runs [`StoreState`] on actix, with the real disk and network (`actix_io.rs`).
 
-mod agreement;
+mod actix_io;
 mod alarm_log;
-mod compaction;
+pub(crate) mod compaction;
 pub(crate) mod handle;
-mod healing;
+pub(crate) mod io;
 mod member_log;
 pub(crate) mod messages;
-mod self_repair;
+mod salvage;
 pub(crate) mod state;
 pub(crate) mod timings;
 mod tree;
-mod verification;
 
 pub(crate) use handle::StoreHandle;
 pub(crate) use messages::ToStore;
 pub(crate) use state::StoreLinks;
 
+use self::actix_io::{ActixIo, StoreDeps};
 use self::compaction::Compaction;
-use self::healing::Healing;
-use self::state::{StoreEffect, StoreIo, StoreState};
+use self::io::StoreEvent;
+use self::state::StoreState;
 use self::timings::Timings;
-use self::tree::TreeWatchers;
-use self::verification::Verification;
-use crate::actors::checkpointer::{Replacement, Trigger};
-use crate::actors::history_guard::HistoryGuard;
-use crate::actors::lease_keeper::LeaseHandle;
+use self::tree::TreeService;
+use crate::actors::checkpointer::Trigger;
+use crate::actors::consistency::history::HistoryGuard;
+use crate::actors::lease_keeper::handle::LeaseHandle;
 use crate::actors::node_state::NodeState;
-use crate::actors::raft::{ToRaft, Waiter};
+use crate::actors::raft::messages::Waiter;
 use crate::actors::rt;
-use crate::actors::shutdown::{ShutdownHandle, ShutdownReason};
+use crate::actors::shutdown::ShutdownHandle;
 use actix::{Actor, AsyncContext, Context, Handler};
 use rusd_base::clock::Clock;
-use rusd_base::failpoint;
-use rusd_base::ids::MemberId;
-use rusd_base::threads;
-use rusd_cluster::v2::{Image, Stats, Time};
+use rusd_base::{failpoint, pinned_path, threads};
+use rusd_cluster::v2::Time;
 use rusd_cluster::version;
 use rusd_mvcc::backend::BackendError;
 use rusd_pb::etcdserverpb as rpc;
-use rusd_pb::raftpb::Message as RaftMessage;
-use rusd_raft::node::StoreWork;
+use rusd_raft::effect::StoreWork;
 use rusd_rafthttp::Outgoing;
-use rusd_rafthttp::stores::Stores;
+use rusd_rafthttp::stores::{Asked as PeerRequest, Stores};
 use rusd_state::apply::Machine;
-use rusd_state::replica::consistency_check::ROUND;
-use rusd_state::replica::{Agreed, EntryContent};
+use rusd_state::consistency::copy::UnverifiedCopy;
+use rusd_state::consistency::digests::ROUND;
+use rusd_state::repair::{Repair, RepairError, RepairEvent};
+use rusd_state::replica::{EntryContent, LossCause, ReplicatedState};
 use rusd_storage::engine;
 use rusd_storage::image::StoreImage;
 use rusd_storage::markers::{Outvoted, UnverifiedMarker};
-use std::collections::BTreeSet;
+use rusd_storage::snap::Received;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,9 +59,6 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a leader has the log remove v2 nodes that are over (etcd v3.5.17 `server.go`
 /// SyncTicker).
 const V2_SYNC_INTERVAL: Duration = Duration::from_millis(500);
-/// A member ends this long after its own removal was applied (etcd v3.5.17 `server.go`
-/// applyEntries), so that others hear of the removal from it.
-const REMOVED_STOP_DELAY: Duration = Duration::from_secs(1);
 
 /// What the flags say about the work of this actor.
 #[derive(Clone)]
@@ -80,70 +75,55 @@ pub struct Pace {
 
 pub type View = Box<dyn Fn() -> std::result::Result<engine::View, BackendError> + Send>;
 
-/// Snapshots, there and back.
+/// What StoreActor needs to take, send and receive snapshots, and to repair its store.
 pub struct SnapshotParts {
     pub trigger: Trigger,
     /// Of what the machine has handed to its engine.
     pub view: View,
-    /// Sends one to a member that is behind. RaftActor is told what becomes of it.
+    /// Sends one to a member that is behind. RaftActor gets the outcome.
     pub send: Box<dyn Fn(Outgoing) + Send>,
     /// The way to other members' stores.
     pub stores: Arc<Stores>,
     pub outvoted: Outvoted,
     pub unverified: UnverifiedMarker,
-    /// Who turns on etcd's periodic checks counts on their alarm, and an exchange would come first.
+    /// etcd's periodic checks are on, so a store that differs is left to them.
     pub has_periodic_checks: bool,
 }
 
 /// See the module. A panic ends the process.
 pub struct StoreActor {
-    store: StoreState,
+    store: StoreState<Received>,
+    deps: StoreDeps,
     shared: Arc<NodeState>,
-    shutdown: ShutdownHandle,
     pace: Pace,
-    tree_watchers: TreeWatchers,
-    /// What the metrics have of the tree's counts.
-    tree_counted: Stats,
+    tree: TreeService,
     timings: Timings,
-    /// Those that the compaction at hand has taken.
-    compact_steps: usize,
-    applied_at: std::time::Instant,
-    /// Since when a compaction has waited for the saved index.
-    index_awaited_since: Option<std::time::Instant>,
-    snapshots: SnapshotParts,
-    /// Members that were asked what entries have done there, and have yet to answer.
-    asking: BTreeSet<MemberId>,
-    healing: Healing,
-    history: Option<(Arc<HistoryGuard>, PathBuf)>,
-    verification: Option<Verification>,
 }
 
 impl StoreActor {
     /// Takes over the recovered state. Start it in an Arbiter of its own.
     pub(crate) fn recovered(
-        state: Agreed,
+        state: ReplicatedState,
         links: StoreLinks,
         shutdown: ShutdownHandle,
         pace: Pace,
         snapshots: SnapshotParts,
     ) -> StoreActor {
-        let donor = snapshots.unverified.read();
+        let (now, shared) = (pace.clock.now(), links.state.reader());
+        let marker = snapshots.outvoted.read().as_deref().map(LossCause::of_marker);
+        let unverified = snapshots.unverified.read().map(|donor| UnverifiedCopy::new(donor, now));
+        let repair =
+            Repair::new(shared.member_id, snapshots.has_periodic_checks, marker, unverified);
+        let compaction = Compaction::new(pace.compact_rows, pace.compact_pause, now);
+        let deps = StoreDeps { snapshots, raft: links.raft.clone(), shutdown, history: None };
+        let store = StoreState::new(state, links, repair, compaction);
         StoreActor {
-            verification: donor.map(|donor| Verification::new(donor, pace.clock.now())),
-            shared: links.state.reader(),
-            store: StoreState::new(state, links),
-            applied_at: pace.clock.now(),
-            shutdown,
+            store,
+            deps,
+            shared,
             pace,
-            tree_watchers: TreeWatchers::default(),
-            tree_counted: Stats::default(),
-            timings: Timings::new(),
-            compact_steps: 0,
-            index_awaited_since: None,
-            snapshots,
-            asking: BTreeSet::new(),
-            healing: Healing::default(),
-            history: None,
+            tree: Default::default(),
+            timings: Default::default(),
         }
     }
 
@@ -154,95 +134,64 @@ impl StoreActor {
         guard: Arc<HistoryGuard>,
         member_dir: PathBuf,
     ) -> Self {
-        self.history = Some((guard, member_dir));
+        self.deps.history = Some((guard, member_dir));
         self
     }
 
+    fn run<T>(
+        &mut self,
+        ctx: &mut Context<Self>,
+        step: impl FnOnce(&mut StoreState<Received>, &mut ActixIo) -> Result<T, RepairError>,
+    ) -> T {
+        let result = step(&mut self.store, &mut ActixIo(&mut self.deps, ctx));
+        result.unwrap_or_else(|error| rt::fatal(&pinned_path::resolve(&error.to_string())))
+    }
+
     fn apply(&mut self, work: StoreWork<Waiter>, ctx: &mut Context<Self>) {
-        let (timings, pace, trigger) = (&mut self.timings, &self.pace, &mut self.snapshots.trigger);
+        let (pace, trigger) = (&self.pace, &mut self.deps.snapshots.trigger);
         let mut begun = pace.clock.now();
         let _busy = rusd_obs::busy::APPLY.start(begun);
-        let effects = self.store.apply(work, |_, done| {
+        let effects = self.store.apply(work, |_, applied| {
             let ended = pace.clock.now();
-            if let EntryContent::V2(_) = &done.asked {
+            if let EntryContent::V2(_) = &applied.content {
                 trigger.note_v2(ended);
             }
-            if done.version_fell {
+            if applied.version_fell {
                 trigger.insist();
             }
-            timings.applied(ended.duration_since(begun), done, pace.slow_apply);
+            self.timings.applied(ended.duration_since(begun), applied, pace.slow_apply);
             begun = ended;
         });
-        self.applied_at = begun;
-        self.count_tree();
-        self.tell_tree_watchers();
-        self.run_effects(effects.unwrap_or_else(|error| rt::fatal(&error)), ctx);
+        let effects = effects.unwrap_or_else(|error| rt::fatal(&error.to_string()));
+        // The v2 watchers learn of a change before its proposer does.
+        let tree = self.store.replica.state.cluster.tree_mut();
+        self.tree.count(tree);
+        self.tree.notify(tree);
+        self.run(ctx, |store, io| store.run_effects(effects, io));
     }
 
     /// Replaces the store, and applies the entries that have waited for that.
     fn install(&mut self, machine: Machine, ctx: &mut Context<Self>) {
         failpoint::hit(failpoint::INSTALL_SWAP);
-        let (effects, replaced, held) = self.store.replica.installed(machine);
+        let (effects, replaced, waiting) = self.store.replica.replace_store(machine);
         drop(threads::blocking(move || drop(replaced)));
-        self.run_effects(effects, ctx);
-        held.into_iter().for_each(|work| self.apply(work, ctx));
+        self.tree.keep_changes(self.store.replica.state.cluster.tree_mut());
+        self.run(ctx, |store, io| store.run_effects(effects, io));
+        waiting.into_iter().for_each(|work| self.apply(work, ctx));
     }
 
-    fn run_effects(
-        &mut self,
-        effects: impl IntoIterator<Item = StoreEffect>,
-        ctx: &mut Context<Self>,
-    ) {
-        for effect in effects {
-            if let Some(io) = self.store.run_effect(effect) {
-                self.run_io(io, ctx);
+    /// Dropping the reply is a refusal.
+    fn serve_peer(&mut self, request: PeerRequest) {
+        match request {
+            PeerRequest::Marks(entries, reply) => {
+                _ = self.store.digests(entries).map(|it| reply.send(it))
             }
-        }
-    }
-
-    fn run_io(&mut self, io: StoreIo, ctx: &mut Context<Self>) {
-        match io {
-            StoreIo::Compact => ctx.notify(Compaction::Step),
-            StoreIo::OpenSnapshot(index) => {
-                self.require_verification(self.shared.raft.standing().leader);
-                let actor = ctx.address().recipient();
-                self.snapshots.trigger.install(Replacement::Snapshot(index), actor);
-            }
-            StoreIo::Replaced => {
-                self.keep_tree_changes();
-                self.resume_compacting(ctx);
-            }
-            StoreIo::SnapshotInstalled(index) => {
-                self.snapshots.trigger.installed(index, self.shared.wal.written_bytes());
-            }
-            StoreIo::SendSnapshot(message, tree) => self.send_snapshot(*message, tree),
-            StoreIo::Lost => self.healing.begin(self.pace.clock.now()),
-            StoreIo::Diverged(reason) => self.mark_store_wrong(&reason),
-            StoreIo::Repaired(reason) => self.healed(&reason),
-            StoreIo::Removed => {
-                ctx.run_later(REMOVED_STOP_DELAY, |actor, _| {
-                    actor.shutdown.request(ShutdownReason::Removed);
-                });
-            }
-            StoreIo::Fatal(reason) => rt::fatal(&reason),
-        }
-    }
-
-    fn send_snapshot(&self, message: RaftMessage, tree: Image) {
-        let to = MemberId(message.to);
-        if !self.store.replica.has_store() {
-            return self.store.links.raft.send(ToRaft::SnapStatus { to, delivered: false });
-        }
-        match (self.snapshots.view)() {
-            Ok(view) => {
-                let index = message.get_snapshot().get_metadata().index;
-                tracing::info!(to = %to, "snapshot-index" = index, "sending merged snapshot");
-                let database = Box::new(StoreImage::new(view));
-                (self.snapshots.send)(Outgoing { message, tree, database });
-            }
-            Err(error) => {
-                tracing::error!(%error, "failed to make a database snapshot");
-                self.store.links.raft.send(ToRaft::SnapStatus { to, delivered: false });
+            PeerRequest::Store(index_min, reply) => {
+                if self.store.may_donate(index_min)
+                    && let Ok(view) = (self.deps.snapshots.view)()
+                {
+                    let _ = reply.send(Box::new(StoreImage::new(view)));
+                }
             }
         }
     }
@@ -251,17 +200,12 @@ impl StoreActor {
     fn snap_if_due(&mut self) {
         let index = self.store.replica.applied_index();
         let (log_bytes, now) = (self.shared.wal.written_bytes(), self.pace.clock.now());
-        let trigger = &mut self.snapshots.trigger;
-        if self
-            .shared
-            .disk
-            .wal_intact_from()
-            .is_some_and(|intact_from| trigger.index() < intact_from)
-        {
+        let trigger = &mut self.deps.snapshots.trigger;
+        if self.shared.disk.wal_intact_from().is_some_and(|intact| trigger.index() < intact) {
             trigger.insist();
         }
-        // The log keeps what a store lacks that is on its way.
-        let is_leaving = self.store.replica.is_installing() || self.healing.is_under_way();
+        // The WAL must keep the entries that the store's replacement lacks.
+        let is_leaving = self.store.replica.is_installing() || self.store.repair.is_under_way();
         if is_leaving || !trigger.is_due(index, log_bytes, now) {
             return;
         }
@@ -280,7 +224,7 @@ impl StoreActor {
     fn check_version(&self) {
         let (members, downgrade) = (self.shared.store.members(), self.shared.store.downgrade());
         if self.store.replica.has_store()
-            && self.shared.store.applied_index() >= self.shared.raft.standing().committed
+            && self.shared.store.applied_index() >= self.shared.raft.status().committed
             && let Some(why) = version::outgrown(members.version(), downgrade.as_deref())
         {
             rt::fatal(&why);
@@ -291,7 +235,7 @@ impl StoreActor {
         ctx.run_later(SWEEP_INTERVAL, |actor, ctx| {
             rt::or_abort("StoreActor", || {
                 actor.store.sweep();
-                actor.forget_tree_watchers();
+                actor.tree.sweep(actor.store.replica.state.cluster.tree_mut());
                 actor.check_version();
                 actor.snap_if_due();
             });
@@ -299,15 +243,11 @@ impl StoreActor {
         });
     }
 
-    fn look_after_store(&mut self, ctx: &mut Context<Self>) {
-        rt::or_abort("StoreActor", || {
-            self.verify_copy(ctx);
-            self.compare(ctx);
-            self.heal(ctx);
-        });
+    fn check_store(&mut self, ctx: &mut Context<Self>) {
+        rt::or_abort("StoreActor", || self.run(ctx, |store, io| store.check_store(io)));
         // A member that is alone has nobody to ask, and sleeps on.
         let pause = if self.store.others().is_empty() { SWEEP_INTERVAL } else { ROUND };
-        ctx.run_later(pause, Self::look_after_store);
+        ctx.run_later(pause, Self::check_store);
     }
 
     /// Nodes of the v2 tree end when the log says so, at the leader's time.
@@ -315,7 +255,7 @@ impl StoreActor {
         ctx.run_later(V2_SYNC_INTERVAL, |actor, ctx| {
             rt::or_abort("StoreActor", || {
                 let tree = actor.store.replica.state.cluster.tree();
-                if tree.has_ttl_keys() && actor.shared.raft.standing().is_leader {
+                if tree.has_ttl_keys() && actor.shared.raft.status().is_leader {
                     let Time(time) = Time::of_day(actor.pace.clock.unix());
                     let method = "SYNC".to_owned();
                     let request = rpc::Request { method, time, ..Default::default() };
@@ -332,8 +272,8 @@ impl Actor for StoreActor {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(rusd_base::limits::RAFT_MAILBOX_MAX);
-        self.resume_compacting(ctx);
-        self.look_after_store(ctx);
+        self.store.resume_compaction(&mut ActixIo(&mut self.deps, ctx));
+        self.check_store(ctx);
         self.sweep(ctx);
         self.sync_v2(ctx);
     }
@@ -342,21 +282,28 @@ impl Actor for StoreActor {
 impl Handler<ToStore> for StoreActor {
     type Result = ();
 
-    fn handle(&mut self, told: ToStore, ctx: &mut Self::Context) {
-        rt::or_abort("StoreActor", || match told {
+    fn handle(&mut self, message: ToStore, ctx: &mut Self::Context) {
+        rt::or_abort("StoreActor", || match message {
             ToStore::Connect { raft, lease_keeper } => {
                 self.store.links.raft.attach(raft.into());
                 self.store.links.leases = LeaseHandle::new(lease_keeper);
             }
-            ToStore::Work(told) => {
-                self.apply(told, ctx);
+            ToStore::Work(work) => {
+                self.apply(work, ctx);
                 self.snap_if_due();
             }
             ToStore::Installed(machine) => self.install(machine, ctx),
-            ToStore::NotExchanged(error) => self.not_exchanged(&error, ctx),
-            ToStore::Asked(asked) => self.answer(asked),
+            // The copy of a repair could not be opened.
+            ToStore::NotExchanged(error) => {
+                let event = StoreEvent::Repair(RepairEvent::InstallFailed(error));
+                self.run(ctx, |store, io| store.handle(event, io));
+                self.store.replica.cancel_install().into_iter().for_each(|it| self.apply(it, ctx));
+            }
+            ToStore::Asked(request) => self.serve_peer(request),
             ToStore::Watch { epoch, hub } => self.store.set_feed(epoch, hub),
-            ToStore::Tree(ask) => self.ask_tree(*ask),
+            ToStore::Tree(query) => {
+                self.tree.serve(*query, self.store.replica.state.cluster.tree_mut())
+            }
             ToStore::Shrink(done) => {
                 self.store.replica.state.machine.shrink();
                 let _ = done.send(());
@@ -366,5 +313,13 @@ impl Handler<ToStore> for StoreActor {
                 let _ = done.send(());
             }
         });
+    }
+}
+
+impl Handler<StoreEvent<Received>> for StoreActor {
+    type Result = ();
+
+    fn handle(&mut self, event: StoreEvent<Received>, ctx: &mut Self::Context) {
+        rt::or_abort("StoreActor", || self.run(ctx, |store, io| store.handle(event, io)));
     }
 }

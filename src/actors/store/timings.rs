@@ -1,15 +1,12 @@
 //! How long StoreActor's work took, for `/metrics`: the histograms are found once, at the start.
 
 use prometheus::Histogram;
-use rusd_base::clock::{Clock, SystemClock};
 use rusd_base::error::{Error, Result};
-use rusd_mvcc::CompactProgress;
-use rusd_obs::log::known;
 use rusd_obs::metrics::metrics;
 use rusd_pb::etcdserverpb as rpc;
 use rusd_state::apply::{Reply, describe};
-use rusd_state::replica::{Done, EntryContent};
-use std::time::{Duration, Instant};
+use rusd_state::replica::{AppliedEntry, EntryContent};
+use std::time::Duration;
 
 type Is = fn(&rpc::InternalRaftRequest) -> bool;
 
@@ -63,30 +60,26 @@ pub(crate) fn answered(name: &str, took: Duration, answer: &Result<Reply>) {
     metrics().request_duration.with_label_values(&[name, success]).observe(took.as_secs_f64());
 }
 
-/// The histograms, and the compaction that is under way.
+/// The histograms of applies.
+#[derive(Default)]
 pub(super) struct Timings {
     /// By place in [`OPS`]: failed, succeeded. Made when first needed, as in etcd.
     applies: [[Option<Histogram>; 2]; OPS.len()],
-    compaction: Option<Instant>,
 }
 
 impl Timings {
-    pub(super) fn new() -> Timings {
-        Timings { applies: Default::default(), compaction: None }
-    }
-
     /// Notes that an entry took so long to apply, which is worth a warning if it is more than
     /// `expected`.
-    pub(super) fn applied(&mut self, took: Duration, done: &Done, expected: Duration) {
-        match &done.asked {
+    pub(super) fn applied(&mut self, took: Duration, applied: &AppliedEntry, expected: Duration) {
+        match &applied.content {
             EntryContent::V3(request) => {
-                self.applied_v3(took, request, &done.result);
+                self.applied_v3(took, request, &applied.result);
                 if took > expected {
-                    warn_slow(took, expected, request, &done.result);
+                    warn_slow(took, expected, request, &applied.result);
                 }
             }
             EntryContent::V2(request) => {
-                let refused = matches!(&done.result, Ok(Reply::Tree(told)) if told.is_err());
+                let refused = matches!(&applied.result, Ok(Reply::Tree(told)) if told.is_err());
                 applied_v2(took, &request.method, !refused);
             }
             EntryContent::Nothing | EntryContent::Change(_) => {}
@@ -107,33 +100,6 @@ impl Timings {
                 metrics().apply_duration.with_label_values(&["v3", OPS[op].0, success])
             })
             .observe(took.as_secs_f64());
-    }
-
-    /// Notes one step of the compaction of `revision`, which began then, and the whole once it is
-    /// done.
-    pub(super) fn compacted(&mut self, revision: i64, begin: Instant, progress: CompactProgress) {
-        let millis = |begin: Instant| begin.elapsed().as_millis() as f64;
-        let whole = *self.compaction.get_or_insert(begin);
-        if matches!(progress, CompactProgress::More | CompactProgress::Done) {
-            metrics().db_compaction_pause.observe(millis(begin));
-        }
-        match progress {
-            CompactProgress::More => {}
-            CompactProgress::Done => {
-                self.compaction = None;
-                metrics().db_compaction_total.observe(millis(whole));
-                let unix = SystemClock.unix().as_secs();
-                metrics().db_compaction_last.set(i64::try_from(unix).unwrap_or(i64::MAX));
-                tracing::info!(
-                    "compact-revision" = revision,
-                    took = ?whole.elapsed(),
-                    "{}",
-                    known::COMPACTED
-                );
-            }
-            // The store has another compaction, or none.
-            CompactProgress::Void => self.compaction = None,
-        }
     }
 }
 

@@ -5,8 +5,8 @@
 //! This file runs [`WatchState`] on actix. That state outlives a panic of the actor.
 
 pub(crate) mod feed;
-mod handle;
-mod list;
+pub(crate) mod handle;
+pub(crate) mod list;
 pub(crate) mod state;
 #[cfg(test)]
 pub(crate) mod tests;

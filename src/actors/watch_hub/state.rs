@@ -4,7 +4,7 @@
 use super::feed::{Batch, Events, Fed, Feed};
 use super::list::{self, WatcherList};
 use crate::actors::handle::watch::{Ask, EVERY_WATCHER, Notice, Outlet, Request};
-use crate::actors::store::StoreHandle;
+use crate::actors::store::handle::StoreHandle;
 use rusd_base::backpressure::WatchPool;
 use rusd_base::failpoint;
 use rusd_mvcc::Reader;

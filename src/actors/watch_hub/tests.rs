@@ -4,7 +4,7 @@
 use super::*;
 use crate::actors::checkpointer::{CheckpointerHandle, Trigger};
 use crate::actors::handle::watch::{EVERY_WATCHER, Notice, Watching};
-use crate::actors::raft::Waiter;
+use crate::actors::raft::messages::Waiter;
 use crate::actors::store::{Pace, SnapshotParts, StoreActor, StoreHandle, ToStore};
 use crate::actors::testing::{TestNode, no_stores};
 use actix::{Actor as _, Recipient};
@@ -18,10 +18,10 @@ use rusd_mvcc::backend::{BackendError, MemBackend};
 use rusd_mvcc::watch::{Spec, WatchRefusal};
 use rusd_pb::etcdserverpb as rpc;
 use rusd_pb::raftpb::{Entry, Snapshot, SnapshotMetadata};
-use rusd_raft::driver::Standing;
-use rusd_raft::node::{Apply, StoreWork};
+use rusd_raft::driver::NodeStatus;
+use rusd_raft::effect::{CommittedBatch, StoreWork};
 use rusd_state::apply::{Machine, Options, Reply};
-use rusd_state::replica::Agreed;
+use rusd_state::replica::ReplicatedState;
 use rusd_storage::quarantine::Outvoted;
 use tokio::sync::oneshot;
 
@@ -80,7 +80,7 @@ impl World {
                 view,
                 send,
             };
-            let state = Agreed { machine, cluster: Cluster::default() };
+            let state = ReplicatedState { machine, cluster: Cluster::default() };
             StoreActor::recovered(state, links, Default::default(), pace, parts)
         });
         let store = store.recipient();
@@ -109,7 +109,7 @@ impl World {
         }
         let (waiter, answer): (Waiter, _) = oneshot::channel();
         let waiters = vec![(self.index, waiter)];
-        let apply = Apply { waiters, entries, standing: Standing::default() };
+        let apply = CommittedBatch { waiters, entries, standing: NodeStatus::default() };
         self.store.do_send(ToStore::Work(StoreWork::Apply(apply)));
         answer.await.unwrap().unwrap()
     }

@@ -1,5 +1,5 @@
 //! The KV service. Each handler validates, authenticates, is admitted, executes and responds.
-//! Validation comes first because clients see etcd's errors in that order.
+//! The order of the checks, with the quota first for a write, is that of etcd's errors.
 
 use super::{RpcResult, RpcStream, unexpected};
 use crate::actors::handle::auth::{Credentials, Identity};

@@ -1,4 +1,4 @@
-//! Another database in the place of a running member's, and engine and machine on it.
+//! Replaces a running member's database file, and opens a new engine and store on it.
 
 use super::options;
 use crate::actors::checkpointer::{Fresh, Install, Replacement};
@@ -6,7 +6,7 @@ use crate::actors::node_state::NodeState;
 use rusd_base::failpoint;
 use rusd_config::settings::Config;
 use rusd_state::apply::{Machine, Options};
-use rusd_state::replica::{CatchUp, OTHER_HISTORY};
+use rusd_state::replica::{CatchUp, LossCause};
 use rusd_storage::checkpoint::Checkpoint;
 use rusd_storage::datadir::DataDir;
 use rusd_storage::import::{self, Trust};
@@ -23,21 +23,21 @@ struct Installer {
     log: WalReader,
     shared: Arc<NodeState>,
     options: Options,
-    /// The store that was given up is set aside: the files in its place may be those of an attempt
-    /// that failed.
-    is_aside: bool,
+    /// The lost store is in quarantine, so the files in its place are those of a failed attempt.
+    is_quarantined: bool,
 }
 
 /// For the member that runs in this directory, with this log.
 pub fn installer(config: &Config, dir: DataDir, log: WalReader, shared: Arc<NodeState>) -> Install {
-    let mut installer = Installer { dir, log, shared, options: options(config), is_aside: false };
+    let mut installer =
+        Installer { dir, log, shared, options: options(config), is_quarantined: false };
     Box::new(move |replacement| installer.install(replacement).map_err(|error| error.to_string()))
 }
 
 impl Installer {
     fn install(&mut self, replacement: &Replacement) -> Result<Fresh> {
         failpoint::hit(failpoint::INSTALL_RENAME);
-        self.set_aside()?;
+        self.quarantine()?;
         let (index, is_there) = match replacement {
             Replacement::Snapshot(index) => (*index, self.dir.install_received(*index)?),
             Replacement::Store(file, _) => {
@@ -51,25 +51,25 @@ impl Installer {
         failpoint::hit(failpoint::INSTALL_IMPORT);
         let path = self.dir.engine_at(index);
         let fresh = self.open(&path, database, replacement).inspect_err(|_| {
-            // What stays of it the next start removes.
+            // The next start removes what is left.
             let _ = std::fs::remove_dir_all(&path);
         })?;
-        self.is_aside = false;
+        self.is_quarantined = false;
         Ok(fresh)
     }
 
-    /// To serve again counts for more than the look at what went wrong, unless the store may have
+    /// Moves a lost store into quarantine. A failure stops the repair only if that store may have
     /// writes that no other has.
-    fn set_aside(&mut self) -> Result<()> {
-        if let Some(reason) = self.shared.store.loss_reason().filter(|_| !self.is_aside) {
-            match quarantine::keep(&self.dir, &reason) {
+    fn quarantine(&mut self) -> Result<()> {
+        if let Some(loss) = self.shared.store.loss().filter(|_| !self.is_quarantined) {
+            match quarantine::keep(&self.dir, &loss.reason) {
                 Ok(path) => tracing::warn!(path = %path.display(), "set the old store aside"),
-                Err(error) if reason.contains(OTHER_HISTORY) => {
+                Err(error) if loss.cause == LossCause::OtherHistory => {
                     return Err(format!("failed to set the old store aside: {error}").into());
                 }
                 Err(error) => tracing::warn!(%error, "failed to set the old store aside"),
             }
-            self.is_aside = true;
+            self.is_quarantined = true;
         }
         Ok(())
     }
@@ -93,20 +93,22 @@ impl Installer {
         let (node_id, cluster_id) = (self.shared.member_id.0, self.shared.cluster_id.0);
         let engine = Arc::new(open_engine(path, Metadata { node_id, cluster_id })?.engine);
         engine.set_memtables_max(self.options.memory.memtables);
-        // It was looked through when it came.
+        // It was verified when it was received.
         import::import(&self.dir.snap_db(), &database, Trust::Known, &engine)?;
         let mut machine = Machine::open(engine.clone(), self.options)?;
         if let Replacement::Store(_, catch_up) = replacement {
-            self.feed(&mut machine, catch_up)?;
+            self.catch_up(&mut machine, catch_up)?;
         }
         let checkpoint = Checkpoint::of(&self.dir.snap(), database, &engine)?;
         Ok(Fresh { checkpoint, engine, machine })
     }
 
-    fn feed(&self, machine: &mut Machine, catch_up: &CatchUp) -> Result<()> {
+    fn catch_up(&self, machine: &mut Machine, catch_up: &CatchUp) -> Result<()> {
         machine.want_events(false);
         catch_up.begin(machine)?;
-        let visit = &mut |entry| CatchUp::feed(machine, &entry).map_err(WalError::Stopped);
+        let visit = &mut |entry| {
+            CatchUp::replay(machine, &entry).map_err(|it| WalError::Stopped(it.to_string()))
+        };
         Ok(self.log.for_each(catch_up.entries.start, catch_up.entries.end - 1, visit)?)
     }
 }

@@ -16,7 +16,7 @@ use rusd_mvcc::backend::{Backend as _, Batch, Bucket, MemBackend};
 use rusd_pb::raftpb::Entry;
 use rusd_raft::driver::Change;
 use rusd_state::apply::{self, Machine, Payload, payload};
-use rusd_state::replica::{Agreed, Recovery};
+use rusd_state::replica::{Recovery, ReplicatedState};
 use rusd_storage::datadir::DataDir;
 use rusd_storage::import::{self, ImportError};
 use rusd_storage::recovery::execute::Result;
@@ -39,7 +39,7 @@ pub(super) struct Preflight {
     pub facts: Facts,
     pub plan: Plan,
     /// The members and the v2 tree as of the commit index. The machine has no keys.
-    pub state: Agreed,
+    pub state: ReplicatedState,
     /// The replay that has led there.
     pub recovery: Recovery,
 }
@@ -88,7 +88,10 @@ pub(super) fn check(
 }
 
 /// Refuses a cluster that this release, with these flags, must not be a member of.
-pub(super) fn admit(config: &Config, Agreed { machine, cluster }: &Agreed) -> Result<(), String> {
+pub(super) fn admit(
+    config: &Config,
+    ReplicatedState { machine, cluster }: &ReplicatedState,
+) -> Result<(), String> {
     let stage = config.v2_deprecation;
     let is_checked = !release::minor().has_v2 && stage != V2Deprecation::WriteOnlySkipCheck;
     if is_checked && cluster.has_v2_keys() {
@@ -112,21 +115,24 @@ fn replay_cluster(
     Facts { log, snapshot, .. }: &Facts,
     plan: &Plan,
     database: Option<&File>,
-) -> Result<(Recovery, Agreed)> {
+) -> Result<(Recovery, ReplicatedState)> {
     let backend = MemBackend::default();
     // A damaged store has no rows to give.
     let rows = database.and_then(|file| cluster_rows(file).ok()).unwrap_or_default();
     let recorded_index = rows.consistent_index;
     backend.submit(rows);
     let machine = Machine::open(Arc::new(backend), options(config))?;
-    let mut state = Agreed { machine, cluster: snapshot.cluster.clone() };
+    let mut state = ReplicatedState { machine, cluster: snapshot.cluster.clone() };
     let mut recovery = Recovery::new(log.clone(), (snapshot.index, snapshot.term))?;
     let reached = if plan.outcome.is_database_ahead() { 0 } else { plan.database.0 };
     recovery.reach(reached.max(snapshot.index))?;
     let (from, commit) = recovery.ahead().into_inner();
     let now = Time::of_day(SystemClock.unix());
     let mut visit = |entry: Entry| match concerns_cluster(&entry) {
-        true => recovery.feed(&mut state, &entry, now).map(drop).map_err(WalError::Stopped),
+        true => recovery
+            .replay(&mut state, &entry, now)
+            .map(drop)
+            .map_err(|it| WalError::Stopped(it.to_string())),
         false => Ok(()),
     };
     if from <= commit {

@@ -5,7 +5,7 @@
 use rusd_cluster::members::{Member, Members, PeerChange};
 use rusd_obs::log::known;
 use rusd_state::apply::Machine;
-use rusd_state::replica::{Done, EntryContent};
+use rusd_state::replica::{AppliedEntry, EntryContent};
 use std::collections::BTreeMap;
 
 /// The rows as they were found.
@@ -28,8 +28,8 @@ impl Promotions {
     }
 
     /// The entry at `index` was fed.
-    pub(super) fn fed(&self, index: u64, done: &Done) {
-        let EntryContent::Change(changed) = &done.asked else { return };
+    pub(super) fn fed(&self, index: u64, done: &AppliedEntry) {
+        let EntryContent::Change(changed) = &done.content else { return };
         let Ok(PeerChange::Promote(id)) = &changed.outcome else { return };
         match self.rows.get(&id.0).filter(|_| index <= self.position) {
             Some(row) if row.is_learner => {

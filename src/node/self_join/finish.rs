@@ -95,7 +95,7 @@ impl SelfJoin<'_> {
     /// Calls the leader first: with authentication, etcd before 3.5.28 cannot forward a promotion.
     async fn promote(&self, state: &NodeState) -> Result<(), WaitReason> {
         let mut voters = Vec::from_iter(state.store.members().iter().cloned());
-        let leader = state.raft.standing().leader;
+        let leader = state.raft.status().leader;
         voters.retain(|member| !member.is_learner);
         voters.sort_by_key(|member| member.id != leader.0);
         let (mut first_failure, mut patience) = (None, Duration::MAX);

@@ -1,25 +1,25 @@
 //! A running member: the server's own actor states, connected by their own handles. Only the
-//! runtime (`tasks.rs`) and the I/O (`ports.rs`, `store.rs`, `healing.rs`) are simulated.
+//! runtime (`tasks.rs`) and the I/O (`ports.rs`, `store.rs`, `repair.rs`) are simulated.
 
 mod access;
-mod healing;
 mod log_writer;
 mod ports;
+mod repair;
 mod start;
 mod store;
 mod tasks;
 
 pub use self::ports::{Conditions, SAVE_FAILED};
 pub use self::start::{Facts, found};
-pub use self::store::{Applied, HASHED, News};
+pub use self::store::{Applied, HASHED, News, PeerCall};
 pub use self::tasks::{THREADS, Task, Thread};
 
 use self::ports::Ports;
 use self::tasks::Runtime;
 use crate::bug::Bug;
-use crate::disk::{Disk, Engine, State};
+use crate::disk::{Disk, State};
 use prost::Message as _;
-use rusd::simulation::{self as server, RaftPorts as _, RaftRequest, ToRaft, WalSynced};
+use rusd::simulation::{self as server, RaftIo as _, RaftRequest, ToRaft, WalSynced};
 use rusd_base::backpressure::{StreamBuffer, WatchPool};
 use rusd_base::clock::Clock as _;
 use rusd_base::ids::MemberId;
@@ -29,8 +29,7 @@ use rusd_cluster::space::DiskState;
 use rusd_mvcc::watch::StreamId;
 use rusd_pb::etcdserverpb::InternalRaftRequest;
 use rusd_pb::raftpb::HardState;
-use rusd_raft::driver::Standing;
-use rusd_raft::ready::World as _;
+use rusd_raft::driver::NodeStatus;
 use rusd_testkit::mix;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,8 +52,7 @@ pub struct Process {
     pub handle: server::RaftHandle,
     pub lessor: server::Lessor,
     pub raft: server::RaftState<Disk>,
-    pub store: server::StoreState,
-    pub engine: Arc<Engine>,
+    pub store: server::StoreState<State>,
     leases: server::LeaseState,
     /// As the supervisor does after a panic.
     new_leases: Box<dyn Fn() -> server::LeaseState>,
@@ -68,10 +66,6 @@ pub struct Process {
     facts: Facts,
     ticks: u64,
     restarts: u64,
-    /// The index of the newest snapshot.
-    snapped: u64,
-    /// Another member's store, until this one's log is as far.
-    fetched: Option<State>,
     /// The entry that it has applied in another way than it should, and whether it still shows.
     pub planted: Option<u64>,
     is_wrong: bool,
@@ -100,9 +94,9 @@ impl Process {
                     ports.remotes.extend(Some(message.from).filter(|id| !ports.peers.contains(id)));
                 }
                 if let (ToRaft::Flush, Some(Bug::CommitBeforeEntries)) = (&message, bug) {
-                    let commit = raft.raft.driver.standing().committed;
+                    let commit = raft.raft.driver.status().committed;
                     let state = HardState { commit, ..ports.disk.read().hard_state };
-                    ports.save(0, Some(&state), &[])?;
+                    ports.append(0, Some(state), Vec::new())?;
                 }
                 wants_flush = raft.handle(message, ports)?;
             }
@@ -114,9 +108,10 @@ impl Process {
                 _ => unreachable!("no simulated actor sends this"),
             },
             Task::SnapshotOpened(index) => self.install_snapshot(index, &mut news)?,
-            Task::StoreOpened(state, catch_up) => self.exchanged(*state, &catch_up, &mut news)?,
-            Task::Compact => self.scan_for_compaction(),
-            Task::CompactionScanned(scan) => self.compact(scan)?,
+            Task::StoreOpened(state, catch_up) => {
+                self.install_copy(*state, &catch_up, &mut news)?
+            }
+            Task::StoreEvent(event) => _ = self.handle_store(event)?,
             Task::Leases(message) => self.leases.receive(message),
             Task::LeaseTimer(restarts) if restarts == self.restarts => self.on_lease_timer(),
             Task::LeaseTimer(_) => {}
@@ -142,7 +137,7 @@ impl Process {
 
     /// The raft crate draws its election timeouts itself; here they follow from the seed.
     fn seed_election_timeout(&mut self) {
-        let (term, Facts { id, seed, ties, .. }) = (self.standing().term, self.facts);
+        let (term, Facts { id, seed, ties, .. }) = (self.status().term, self.facts);
         let own = if ties && term % 2 == 1 { 0 } else { mix(id) ^ (self.ticks / 16) };
         let drawn = mix(seed ^ own ^ mix(term << 20)) % ELECTION_TICKS as u64;
         self.raft.raft.driver.set_election_timeout(ELECTION_TICKS + drawn as usize);
@@ -226,8 +221,8 @@ impl Process {
     }
 
     /// Raft's own view, which may be ahead of the published one.
-    pub fn standing(&self) -> Standing {
-        self.raft.raft.driver.standing()
+    pub fn status(&self) -> NodeStatus {
+        self.raft.raft.driver.status()
     }
 
     pub fn applied(&self) -> u64 {
@@ -242,6 +237,6 @@ impl Process {
     pub fn serves(&self) -> bool {
         let state = self.state();
         let is_up = !state.lifecycle.get().is(Starting) && state.require_active().is_ok();
-        is_up && self.may_be_read() && !self.standing().is_learner
+        is_up && self.may_be_read() && !self.status().is_learner
     }
 }

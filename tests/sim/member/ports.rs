@@ -1,16 +1,16 @@
-//! RaftActor's ports on the simulated disk and network.
+//! RaftActor's I/O on the simulated disk and network. `store.rs` adds StoreActor's.
 
 use super::log_writer::LogWriter;
+use super::store::PeerCall;
 use super::tasks::{Runtime, Task};
 use crate::bug::Bug;
-use crate::disk::Disk;
-use rusd::simulation::{LogCompaction, Raft, RaftHandle, RaftPorts, WalSynced};
+use crate::disk::{Disk, Engine};
+use rusd::simulation::{LogCompaction, Raft, RaftHandle, RaftIo, WalSynced};
 use rusd_base::clock::Clock as _;
 use rusd_base::ids::MemberId;
 use rusd_cluster::members::{Member, PeerChange};
 use rusd_pb::raftpb::{ConfState, Entry, HardState, Message, Snapshot, SnapshotMetadata};
-use rusd_raft::node::{Acknowledged, Outside};
-use rusd_raft::ready::World;
+use rusd_raft::node::Acknowledged;
 use rusd_testkit::TestRng;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,6 +40,13 @@ pub struct Ports {
     pub peers: BTreeSet<u64>,
     /// Those that it responds to, although the log has not added them yet.
     pub(super) remotes: BTreeSet<u64>,
+    pub engine: Arc<Engine>,
+    /// The marker of a store that has diverged.
+    pub is_marked: bool,
+    /// What StoreActor waits for. The world responds before its next check.
+    pub calls: Vec<PeerCall>,
+    /// The index of the newest snapshot.
+    pub(super) snapped: u64,
     pub(super) disk: Disk,
     pub(super) writer: LogWriter,
     pub(super) runtime: Arc<Runtime>,
@@ -73,25 +80,25 @@ impl Ports {
     }
 }
 
-impl World for Ports {
+impl RaftIo<Disk> for Ports {
     fn send(&mut self, messages: Vec<Message>) {
         let dialed = messages.into_iter().filter(|message| self.dials(message.to));
         dialed.for_each(|message| self.runtime.post(Task::Send(message)));
     }
 
-    fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), String> {
+    fn persist_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), String> {
         let (SnapshotMetadata { index, term, .. }, done) = (snapshot.get_metadata(), self.write()?);
         self.disk.install(*index, *term, done);
-        self.sync()
+        self.sync();
+        Ok(())
     }
 
-    fn save(
+    fn append(
         &mut self,
         number: u64,
-        hard_state: Option<&HardState>,
-        entries: &[Entry],
+        mut state: Option<HardState>,
+        entries: Vec<Entry>,
     ) -> Result<bool, String> {
-        let mut state = hard_state.copied();
         if let (Some(Bug::VoteNotSaved), Some(state)) = (self.bug, &mut state) {
             state.vote = 0;
         }
@@ -99,35 +106,30 @@ impl World for Ports {
             let written = self.chance.below(entries.len() as u64 + 1) as usize;
             self.disk.save(None, &entries[..written], None);
         })?;
-        self.disk.save(state.as_ref(), entries, Some(done));
+        self.disk.save(state.as_ref(), &entries, Some(done));
         if self.bug != Some(Bug::SaveNotAwaited) {
             self.after_sync(WalSynced::Ready(number));
         }
         Ok(self.bug == Some(Bug::SaveNotAwaited))
     }
 
-    fn sync(&mut self) -> Result<(), String> {
+    fn sync(&mut self) {
         self.runtime.blocked.fetch_max(self.until_idle(), Relaxed);
-        Ok(())
     }
-}
 
-impl Outside for Ports {
     fn busy_since(&mut self) -> Option<Instant> {
         let since = self.writer.busy_since(self.now())?;
         Some(self.runtime.now() - Duration::from_micros(self.conditions.now.saturating_sub(since)))
     }
 
-    fn draw(&mut self) -> u64 {
+    fn unique_id(&mut self) -> u64 {
         match self.bug {
             Some(Bug::ReadContextReused) => *self.read_context.get_or_insert(self.raft.next_id()),
             _ => self.raft.next_id(),
         }
     }
-}
 
-impl RaftPorts<Disk> for Ports {
-    fn allow_inline_saves(&mut self, _: bool) {}
+    fn allow_inline_writes(&mut self, _: bool) {}
 
     fn has_space_for(&self, entries: &[Entry]) -> bool {
         entries.is_empty() || !self.conditions.is_exhausted

@@ -11,12 +11,14 @@ use rusd_base::ids::{ClusterId, MemberId};
 use rusd_cluster::members::{Member, Members};
 use rusd_cluster::state::Cluster;
 use rusd_cluster::v2::Time;
+use rusd_mvcc::backend::BackendError;
 use rusd_pb::raftpb::Entry;
 use rusd_raft::bootstrap::bootstrap;
 use rusd_raft::driver::{Change, Driver, Settings};
 use rusd_raft::node::Acknowledged;
 use rusd_state::apply::{Machine, Options};
-use rusd_state::replica::{Agreed, EntryContent, Recovery};
+use rusd_state::repair::Repair;
+use rusd_state::replica::{EntryContent, LossCause, Recovery, ReplicatedState};
 use rusd_testkit::{TestRng, mix};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,6 +26,9 @@ use std::time::{Duration, Instant};
 
 /// Between two checkpoints of a lease, in the seeds that have them.
 const LEASE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Rows that one step of a compaction scans: few, so that crashes come between.
+const COMPACT_ROWS: usize = 7;
 
 /// What a member is told of its world at a start.
 #[derive(Clone, Copy)]
@@ -40,6 +45,8 @@ pub struct Facts {
     pub lost_entry: Option<Acknowledged>,
     /// Its store cannot be read.
     pub damaged: bool,
+    /// That is because it has diverged.
+    pub is_marked: bool,
     /// What its store had applied before it stopped.
     pub applied_before: u64,
     pub bug: Option<Bug>,
@@ -88,7 +95,7 @@ impl Process {
             machine.skip(commit, term);
         }
         let cluster = snapshot.map_or_else(Cluster::default, |state| state.cluster);
-        let mut state = Agreed { machine, cluster };
+        let mut state = ReplicatedState { machine, cluster };
         let ahead = recovery.ahead();
         let replayed = entries.iter().filter(|entry| ahead.contains(&entry.index));
         let with_other_flags = match facts.damaged {
@@ -98,13 +105,14 @@ impl Process {
         let mut done = Vec::new();
         for entry in entries.iter().filter(|entry| ahead.contains(&entry.index)) {
             let anew = entry.index > state.machine.position().0;
-            let one = recovery.feed(&mut state, entry, NOON)?;
+            let one =
+                recovery.replay(&mut state, entry, NOON).map_err(|error| error.to_string())?;
             if anew {
                 done.push(Applied::new(entry, &one));
             } else if facts.damaged {
                 done.push(Applied { is_void: true, ..Applied::new(entry, &one) });
             } else if let (Some(Bug::AppliedTwice), EntryContent::V3(request)) =
-                (facts.bug, &one.asked)
+                (facts.bug, &one.content)
             {
                 // As if the store had not said how far it is.
                 let next = state.machine.position().0 + 1;
@@ -130,14 +138,14 @@ impl Process {
         publishers.store.publish_recovered(&state, commit, term);
         publishers.store.publish_outdated(at.0);
         let mut process = Process::connect(driver, state, publishers, (disk, engine), facts, now);
-        (process.snapped, process.ports.remotes) = (at.0, remotes);
+        (process.ports.snapped, process.ports.remotes) = (at.0, remotes);
         Ok((process, done))
     }
 
     /// Makes the actors' states and connects them, as `src/node/start.rs` does.
     fn connect(
         driver: Driver<Disk>,
-        state: Agreed,
+        state: ReplicatedState,
         publishers: server::Publishers,
         (disk, engine): (&Disk, Arc<Engine>),
         facts: Facts,
@@ -181,6 +189,9 @@ impl Process {
             leases: keeper,
             tokens,
         };
+        let marker = facts.is_marked.then_some(LossCause::Outvoted);
+        let repair = Repair::new(MemberId(facts.id), false, marker, None);
+        let compaction = server::Compaction::new(COMPACT_ROWS, Duration::ZERO, now);
         let peers = state.cluster.members().iter().map(|member| member.id);
         Process {
             ports: Ports {
@@ -188,6 +199,10 @@ impl Process {
                 lost_entry: facts.lost_entry,
                 peers: peers.filter(|id| *id != facts.id).collect(),
                 remotes: BTreeSet::new(),
+                engine,
+                is_marked: facts.is_marked,
+                calls: Vec::new(),
+                snapped: 0,
                 disk: disk.clone(),
                 writer: Default::default(),
                 runtime: runtime.clone(),
@@ -201,19 +216,16 @@ impl Process {
             watches,
             disks: server::ClusterDisks::new(Arc::new(publishers.disk), now),
             raft: server::RaftState::new(driver, facts.lost_entry, raft_links),
-            store: server::StoreState::new(state, store_links),
+            store: server::StoreState::new(state, store_links, repair, compaction),
             lifecycle: publishers.lifecycle,
             handle: raft,
             connected: Default::default(),
             ticks: 0,
             restarts: 0,
-            snapped: 0,
-            fetched: None,
             planted: None,
             is_wrong: false,
             runtime,
             lessor,
-            engine,
             lease_requests,
             facts,
         }
@@ -222,9 +234,11 @@ impl Process {
     /// Starts the actors. A compaction that a crash has interrupted goes on.
     pub fn begin(&mut self) -> Result<(), String> {
         if self.facts.damaged {
-            self.give_up()?;
+            self.store.replica.state.machine.give_up(BackendError("it is damaged".to_owned()));
+            self.check_store()?;
         }
-        for task in [Task::Compact, Task::RaftTimer, Task::LeaseTimer(0)] {
+        self.store.resume_compaction(&mut self.ports);
+        for task in [Task::RaftTimer, Task::LeaseTimer(0)] {
             self.runtime.post(task);
         }
         self.raft.start(&mut self.ports)
@@ -257,9 +271,9 @@ fn replay_with_other_flags<'a>(
         ..Options::default()
     };
     let machine = Machine::open(Arc::new(engine.copy(None)), options).map_err(|e| e.to_string())?;
-    let mut state = Agreed { machine, cluster: cluster.clone() };
+    let mut state = ReplicatedState { machine, cluster: cluster.clone() };
     for entry in entries {
-        state.apply(entry, Time(chance.below(1 << 60) as i64))?;
+        state.apply_entry(entry, Time(chance.below(1 << 60) as i64)).map_err(|e| e.to_string())?;
     }
     Ok(Some(state.cluster.members().clone()))
 }

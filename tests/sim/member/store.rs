@@ -1,30 +1,33 @@
-//! StoreActor's I/O on the simulated disk: snapshots and compaction. It also notes what is applied.
+//! StoreActor's I/O on the simulated disk and network. It also notes what is applied.
 
+use super::ports::Ports;
 use super::start::open;
-use super::{Process, SAVE_FAILED, Task};
+use super::{Process, Task};
 use crate::bug::Bug;
 use crate::disk::{Engine, State};
-use rusd::simulation::{StoreEffect, StoreIo, ToRaft, Waiter};
+use rusd::simulation::{StoreEvent, StoreIo, ToRaft, Waiter};
 use rusd_base::error::Error;
 use rusd_base::ids::MemberId;
+use rusd_cluster::members::Member;
 use rusd_cluster::v2::{Image, Time};
 use rusd_mvcc::backend::Bucket;
-use rusd_mvcc::{CompactProgress, Looked};
-use rusd_pb::raftpb::{Entry, Message};
-use rusd_raft::node::{Apply, StoreWork};
+use rusd_mvcc::{CutOff, Look};
+use rusd_pb::raftpb::{Entry, Message, SnapshotMetadata};
+use rusd_raft::effect::{CommittedBatch, StoreWork};
 use rusd_state::apply::Machine;
-use rusd_state::replica::{Done, Point};
+use rusd_state::repair::RepairEffect;
+use rusd_state::replica::{AppliedEntry, Replica, ReplicatedState};
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Entries after which a member takes a snapshot, in the seeds where it takes any.
 const SNAPSHOT_ENTRIES: u64 = 40;
-/// Rows that one step of a compaction looks at; few, so that crashes come between.
-const COMPACT_ROWS: usize = 7;
 /// A member ends so long after its own removal was applied, in microseconds: others hear of the
 /// removal from it.
 const LEAVE_AFTER: u64 = 1_000_000;
 /// What it takes at most to make a machine of a leader's snapshot, in microseconds.
-pub(super) const OPENING_MAX: u64 = 1_000_000;
+const OPENING_MAX: u64 = 1_000_000;
 /// The rows of members are compared after entries whose index this divides.
 pub const HASHED: u64 = 32;
 /// The time of day, which nothing here depends on.
@@ -33,7 +36,7 @@ pub(super) const NOON: Time = Time(0);
 /// An entry that was applied.
 pub struct Applied {
     pub entry: Entry,
-    pub done: Done,
+    pub done: AppliedEntry,
     /// Hash of the rows, now and then.
     pub hash: Option<u32>,
     /// The store has not taken it, or is wrong on purpose: what came of it tells nothing.
@@ -41,7 +44,7 @@ pub struct Applied {
 }
 
 impl Applied {
-    pub(super) fn new(entry: &Entry, done: &Done) -> Applied {
+    pub(super) fn new(entry: &Entry, done: &AppliedEntry) -> Applied {
         Applied {
             entry: entry.clone(),
             done: done.clone(),
@@ -61,15 +64,21 @@ pub struct News {
     pub caught_up: Vec<Applied>,
 }
 
+/// A call that only the world can respond to.
+pub enum PeerCall {
+    Digests(MemberId, Range<u64>),
+    Repair(Box<RepairEffect<State>>),
+}
+
 /// The same in batches that end where rows are compared.
 fn pieces(work: StoreWork<Waiter>) -> Vec<StoreWork<Waiter>> {
-    let StoreWork::Apply(Apply { mut waiters, entries, standing }) = work else {
+    let StoreWork::Apply(CommittedBatch { mut waiters, entries, standing }) = work else {
         return vec![work];
     };
     let ends = |entry: &Entry, _: &Entry| !entry.index.is_multiple_of(HASHED);
     let batches = entries.chunk_by(ends).map(|entries| {
         let (waiters, entries) = (std::mem::take(&mut waiters), entries.to_vec());
-        StoreWork::Apply(Apply { waiters, entries, standing })
+        StoreWork::Apply(CommittedBatch { waiters, entries, standing })
     });
     batches.collect()
 }
@@ -84,9 +93,11 @@ impl Process {
             }
             let (tampered, before) = (self.tamper(&mut work), news.done.len());
             let effects =
-                self.store.apply(work, |entry, done| news.done.push(Applied::new(entry, done)))?;
+                self.store.apply(work, |entry, done| news.done.push(Applied::new(entry, done)));
             self.mark_void(tampered, &mut news.done[before..]);
-            self.run_effects(effects)?;
+            let effects = effects.map_err(|error| error.to_string())?;
+            self.store.run_effects(effects, &mut self.ports).map_err(|error| error.to_string())?;
+            self.plant_store_bugs();
             if let Some(last) =
                 news.done[before..].last_mut().filter(|it| it.entry.index % HASHED == 0)
             {
@@ -99,31 +110,10 @@ impl Process {
         Ok(())
     }
 
-    pub(super) fn run_effects(
-        &mut self,
-        effects: impl IntoIterator<Item = StoreEffect>,
-    ) -> Result<(), String> {
-        for effect in effects {
-            if self.facts.bug == Some(Bug::ReadsWithoutStore)
-                && matches!(effect, StoreEffect::GaveUp(_))
-            {
-                continue;
-            }
-            match self.store.run_effect(effect) {
-                Some(StoreIo::Compact | StoreIo::Replaced) => self.runtime.post(Task::Compact),
-                Some(StoreIo::OpenSnapshot(index)) => {
-                    let opening = self.ports.chance.below(OPENING_MAX);
-                    self.runtime.post_after(opening, Task::SnapshotOpened(index));
-                }
-                Some(StoreIo::SnapshotInstalled(index)) => self.snapped = index,
-                Some(StoreIo::SendSnapshot(message, tree)) => self.send_snapshot(*message, &tree),
-                Some(StoreIo::Removed) => self.runtime.post_after(LEAVE_AFTER, Task::Exit),
-                Some(StoreIo::Fatal(_)) => return Err(SAVE_FAILED.to_owned()),
-                // `world/healing.rs` polls for these.
-                Some(StoreIo::Lost | StoreIo::Diverged(_) | StoreIo::Repaired(_)) | None => {}
-            }
+    pub(super) fn plant_store_bugs(&self) {
+        if self.facts.bug == Some(Bug::ReadsWithoutStore) {
+            self.store.links.state.publish_loss(None);
         }
-        Ok(())
     }
 
     pub fn machine(&self) -> &Machine {
@@ -133,7 +123,7 @@ impl Process {
     /// Of all rows.
     pub fn hash(&mut self) -> u32 {
         self.store.replica.state.machine.flush_position();
-        self.engine.hash()
+        self.ports.engine.hash()
     }
 
     /// Only the rows that entries have left: a compaction removes others at its own pace.
@@ -153,54 +143,90 @@ impl Process {
         engine: Arc<Engine>,
         news: &mut News,
     ) -> Result<(), String> {
-        (self.engine, self.fetched, self.is_wrong) = (engine, None, false);
-        let (effects, _, held) = self.store.replica.installed(machine);
-        self.run_effects(effects)?;
+        (self.ports.engine, self.ports.is_marked, self.is_wrong) = (engine, false, false);
+        let (effects, _, held) = self.store.replica.replace_store(machine);
+        self.store.run_effects(effects, &mut self.ports).map_err(|error| error.to_string())?;
         news.installed = Some((self.applied(), self.hash_of_entry()));
         held.into_iter().try_for_each(|work| self.apply(work, news))
     }
 
-    /// A copy of the store as it is now.
-    pub(super) fn copy(&mut self, without: Option<Bucket>) -> State {
-        let Point { index, term, .. } = self.store.replica.point();
-        let cluster = self.store.replica.state.cluster.clone();
-        State { index, term, engine: Arc::new(self.engine.copy(without)), cluster }
-    }
-
     fn snap_if_due(&mut self) {
-        let is_due = self.facts.snapshots && self.applied() >= self.snapped + SNAPSHOT_ENTRIES;
-        if is_due && self.has_store() && !self.store.replica.is_installing() {
-            let state = self.copy(None);
-            let (index, term) = (state.index, state.term);
+        let is_due =
+            self.facts.snapshots && self.applied() >= self.ports.snapped + SNAPSHOT_ENTRIES;
+        if is_due && !self.store.repair.is_under_way() && !self.store.replica.is_installing() {
+            let state = self.copy().file;
+            let (index, term, conf_state) = (state.index, state.term, self.members().conf_state());
             self.ports.disk.snapped(state);
-            self.snapped = index;
-            let conf_state = self.members().conf_state();
+            self.ports.snapped = index;
             self.handle.send(ToRaft::SnapSaved { index, term, conf_state });
         }
     }
+}
 
-    fn send_snapshot(&mut self, mut message: Message, tree: &Image) {
-        if !self.ports.dials(message.to) || !self.has_store() {
-            let to = MemberId(message.to);
-            return self.handle.send(ToRaft::SnapStatus { to, delivered: false });
+impl StoreIo<State> for Ports {
+    fn schedule_compaction(&mut self, delay: Duration) {
+        self.runtime
+            .post_after(delay.as_micros() as u64, Task::StoreEvent(StoreEvent::CompactionDue));
+    }
+
+    fn scan(&mut self, _: CutOff, scan: Option<Look>) {
+        let scanned = scan.map(|scan| StoreEvent::CompactionScanned(scan.run()));
+        scanned.into_iter().for_each(|event| self.runtime.post(Task::StoreEvent(event)));
+    }
+
+    fn open_snapshot(&mut self, index: u64) {
+        self.runtime.post_after(self.chance.below(OPENING_MAX), Task::SnapshotOpened(index));
+    }
+
+    fn snapshot_installed(&mut self, index: u64) {
+        self.snapped = index;
+    }
+
+    fn send_snapshot(&mut self, mut message: Message, tree: Image, state: &ReplicatedState) {
+        if !self.dials(message.to) {
+            return self
+                .raft
+                .send(ToRaft::SnapStatus { to: MemberId(message.to), delivered: false });
         }
-        let forgets_leases = self.facts.bug == Some(Bug::LeasesForgotten);
-        let state = Box::new(self.copy(forgets_leases.then_some(Bucket::Lease)));
+        let without = (self.bug == Some(Bug::LeasesForgotten)).then_some(Bucket::Lease);
+        let SnapshotMetadata { index, term, .. } = *message.get_snapshot().get_metadata();
+        let (engine, cluster) = (Arc::new(self.engine.copy(without)), state.cluster.clone());
         message.mut_snapshot().data = tree.json().into();
-        self.runtime.post(Task::SendSnapshot(message, state));
+        self.runtime
+            .post(Task::SendSnapshot(message, State { index, term, engine, cluster }.into()));
     }
 
-    pub(super) fn scan_for_compaction(&mut self) {
-        if let Some(scan) = self.store.replica.state.machine.compaction_look(COMPACT_ROWS) {
-            self.runtime.post(Task::CompactionScanned(scan.run()));
+    fn request_snapshot(&mut self) {}
+
+    fn log_bounds(&self) -> (u64, u64) {
+        (self.snapped, self.disk.synced_commit(self.conditions.now))
+    }
+
+    fn is_connected(&self, peer: MemberId) -> bool {
+        self.dials(peer.0)
+    }
+
+    fn request_digests(&mut self, peer: Member, entries: Range<u64>) {
+        self.calls.push(PeerCall::Digests(MemberId(peer.id), entries));
+    }
+
+    fn repair(&mut self, effect: RepairEffect<State>, replica: &mut Replica<Waiter>) {
+        match effect {
+            RepairEffect::Install(copy) => {
+                let catch_up =
+                    replica.begin_install(copy.index).expect("the repair has checked it");
+                let opened = Task::StoreOpened(Box::new(copy.file), catch_up);
+                self.runtime.post_after(self.chance.below(OPENING_MAX), opened);
+            }
+            RepairEffect::MarkDiverged(_) => {
+                self.is_marked = self.bug != Some(Bug::DivergenceNotMarked)
+            }
+            RepairEffect::MarkUnverified(_) | RepairEffect::ReleaseQuarantine => {}
+            call => self.calls.push(PeerCall::Repair(Box::new(call))),
         }
     }
 
-    pub(super) fn compact(&mut self, scan: Looked) -> Result<(), String> {
-        let progress = self.store.replica.state.machine.compacted(scan);
-        if progress.map_err(|error| error.to_string())? == CompactProgress::More {
-            self.runtime.post(Task::Compact);
-        }
-        Ok(())
+    fn leave(&mut self) {
+        self.runtime.post_after(LEAVE_AFTER, Task::Exit);
     }
 }

@@ -2,9 +2,10 @@
 //! world runs on a simulated thread.
 
 use crate::disk::State;
-use rusd::simulation::{Fed, Mailbox, ToLeaseKeeper, ToRaft, ToStore, WalSynced, WatchRequest};
+use rusd::simulation::{
+    Fed, Mailbox, StoreEvent, ToLeaseKeeper, ToRaft, ToStore, WalSynced, WatchRequest,
+};
 use rusd_base::clock::Clock;
-use rusd_mvcc::Looked;
 use rusd_mvcc::watch::Outcome;
 use rusd_pb::raftpb::Message;
 use rusd_state::replica::CatchUp;
@@ -22,8 +23,7 @@ pub enum Task {
     SnapshotOpened(u64),
     /// The same for another member's store.
     StoreOpened(Box<State>, CatchUp),
-    Compact,
-    CompactionScanned(Looked),
+    StoreEvent(StoreEvent<State>),
     Leases(ToLeaseKeeper),
     /// It counts only if LeaseKeeper has had no more restarts than these.
     LeaseTimer(u64),
@@ -53,11 +53,10 @@ pub const THREADS: usize = Thread::DiskKeeper as usize + 1;
 impl Task {
     /// `None` for what leaves the member.
     pub fn thread(&self) -> Option<Thread> {
-        use Task::*;
+        use Task::{StoreEvent, *};
         Some(match self {
             Raft(_) | Synced(_) | RaftTimer => Thread::Raft,
-            Store(_) | SnapshotOpened(_) | StoreOpened(..) => Thread::Store,
-            Compact | CompactionScanned(_) => Thread::Store,
+            Store(_) | SnapshotOpened(_) | StoreOpened(..) | StoreEvent(_) => Thread::Store,
             Leases(_) | LeaseTimer(_) => Thread::LeaseKeeper,
             Watch(_) | Feed(_) | HistoryScanned(_) => Thread::WatchHub,
             DiskNotice(..) => Thread::DiskKeeper,

@@ -38,7 +38,7 @@ async fn read(raft: RaftHandle, bug: Option<Bug>) -> Option<Answer> {
 
 /// A renewal needs no quorum, so it is sure to count only if its member still led afterwards.
 async fn renew(lessor: Lessor, lease: i64, bug: Option<Bug>) -> Option<Answer> {
-    let leadership = || lessor.raft.state().raft.standing();
+    let leadership = || lessor.raft.state().raft.status();
     let term = leadership().term;
     if bug == Some(Bug::RenewalWaitsForApply) {
         lessor.raft.state().wait_applied(leadership().committed).await.ok()?;
@@ -60,7 +60,7 @@ impl World {
             return Ok(());
         };
         if let Call::Renew(lease) = call {
-            let leads = |id: &u64| self.process(*id).is_some_and(|it| it.standing().is_leader);
+            let leads = |id: &u64| self.process(*id).is_some_and(|it| it.status().is_leader);
             let leaders = Vec::from_iter(up.into_iter().filter(leads));
             id = self.any_of(&leaders).unwrap_or(id);
             // With tasks ahead of it, a pause of LeaseKeeper's thread delays the renewal's arrival.
@@ -127,7 +127,7 @@ impl World {
         let range = RangeRequest { key: key.clone().into(), ..RangeRequest::default() };
         let response = process.machine().reader().range(&range);
         let response = response.map_err(|error| format!("read of {key}: {error:?}"))?;
-        let (leads, applied) = (process.standing().is_leader, process.applied());
+        let (leads, applied) = (process.status().is_leader, process.applied());
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         let mut found = None;
         if let Some(kv) = response.kvs.first() {

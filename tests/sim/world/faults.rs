@@ -31,8 +31,7 @@ impl World {
             self.wipe(host);
             return Ok(());
         }
-        let leads =
-            |id: &u64| self.process(*id).is_some_and(|process| process.standing().is_leader);
+        let leads = |id: &u64| self.process(*id).is_some_and(|process| process.status().is_leader);
         let leader = ids.iter().copied().find(leads);
         let any = ids[self.chance.below(ids.len() as u64) as usize];
         // Leaders have more to lose.
@@ -144,9 +143,11 @@ impl World {
         let node = self.nodes.get_mut(&id).expect("an id of ours");
         let Some(process) = node.process.take() else { return false };
         // An engine that a start has made from a snapshot is not kept here, and so is lost whole.
-        let is_kept = process.has_store() && Arc::ptr_eq(&process.engine, &node.engine);
+        let is_kept = process.has_store() && Arc::ptr_eq(&process.ports.engine, &node.engine);
         node.applied_before = if is_kept { process.applied() } else { 0 };
         (node.lost_entry, node.incarnation) = (process.ports.lost_entry, node.incarnation + 1);
+        (node.is_marked, node.damaged) =
+            (process.ports.is_marked, node.damaged | process.ports.is_marked);
         (node.threads, node.paused_until) = Default::default();
         let calls = self.calls.iter().filter(|(_, (member, _))| *member == id);
         for op in Vec::from_iter(calls.map(|(op, _)| *op)) {
@@ -174,7 +175,7 @@ impl World {
         }
         self.node(id).joined = true;
         let (Plan { snapshots, ties, lease_checkpoints, .. }, node) = (self.plan, &self.nodes[&id]);
-        let Node { incarnation, damaged, applied_before, lost_entry, .. } = *node;
+        let Node { incarnation, damaged, is_marked, applied_before, lost_entry, .. } = *node;
         let (seed, bug) = (self.seed, self.bug);
         let facts = Facts {
             id,
@@ -185,6 +186,7 @@ impl World {
             lease_checkpoints,
             lost_entry,
             damaged,
+            is_marked,
             applied_before,
             bug,
         };

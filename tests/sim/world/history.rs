@@ -36,7 +36,7 @@ impl World {
     /// An entry was applied, by a running member or at a start.
     pub(super) fn in_history(&mut self, id: u64, one: &Applied) -> Check {
         // Members change without a store, too.
-        if let EntryContent::Change(changed) = &one.done.asked {
+        if let EntryContent::Change(changed) = &one.done.content {
             self.checks.members.has(id, one.entry.index, &changed.conf_state)?;
         }
         let Applied { entry, done, hash, is_void: false } = one else { return Ok(()) };
@@ -48,13 +48,13 @@ impl World {
         self.checks.machines.applied(id, index, answer, hash.filter(|hash| *hash != 0))?;
         if first {
             self.checks.writes.logged(done.id);
-            if let EntryContent::Change(changed) = &done.asked
+            if let EntryContent::Change(changed) = &done.content
                 && let Ok(change) = &changed.outcome
             {
                 self.say(|| format!("the change at {index} is {change:?}"));
                 self.members_changed(change);
             }
-            if let EntryContent::V3(request) = &done.asked
+            if let EntryContent::V3(request) = &done.content
                 && self.plan.users
             {
                 let events = done.effects.iter().filter_map(|effect| match effect {

@@ -80,8 +80,7 @@ impl World {
 
     /// The newest leader.
     pub(super) fn leader(&self) -> Option<u64> {
-        let standings =
-            self.nodes.keys().filter_map(|id| Some((self.process(*id)?.standing(), *id)));
+        let standings = self.nodes.keys().filter_map(|id| Some((self.process(*id)?.status(), *id)));
         let leaders = standings.filter(|(standing, _)| standing.is_leader);
         leaders.max_by_key(|(standing, _)| standing.term).map(|(_, id)| id)
     }
@@ -101,8 +100,8 @@ impl World {
             return Ok(());
         };
         let (matched, _) = leader.raft.raft.driver.progress(MemberId(id)).unwrap_or_default();
-        let (term, commit) = (leader.standing().term, matched.min(leader.standing().committed));
-        if follower.standing().term != term || self.rolled_back || !ids.iter().all(is_sound) {
+        let (term, commit) = (leader.status().term, matched.min(leader.status().committed));
+        if follower.status().term != term || self.rolled_back || !ids.iter().all(is_sound) {
             return Ok(());
         }
         self.crash(id);

@@ -3,10 +3,10 @@
 
 mod calls;
 mod faults;
-mod healing;
 mod history;
 mod lifecycle;
 mod members;
+mod repair;
 mod self_join;
 mod self_join_mistakes;
 mod tasks;
@@ -86,6 +86,8 @@ struct Node {
     save_delay: u64,
     /// Its store cannot be read.
     damaged: bool,
+    /// That is because it has diverged.
+    is_marked: bool,
     /// What its store had applied at the end of its last life; 0 if it had none.
     applied_before: u64,
     /// No save succeeds until then.
@@ -319,13 +321,13 @@ impl World {
         self.after(TICK + late, Event::Tick(id));
         self.dial(id);
         let Some(process) = self.process(id).filter(|_| self.is_awake(id)) else { return Ok(()) };
-        let leader = process.standing().leader;
+        let leader = process.status().leader;
         if self.refuses(leader.0, id) {
             self.post(id, Task::Raft(ToRaft::Refused(leader)));
         }
         self.check_disk(id)?;
         self.finish_join(id)?;
-        self.look_after_store(id)
+        self.check_store(id)
     }
 
     /// Whether a member finds nobody listening where another should be. Now and then it errs.
@@ -394,7 +396,7 @@ impl World {
                 return Err(format!(
                     "liveness: {id} has applied {}, the log has {newest}; {:?}",
                     process.applied(),
-                    process.standing()
+                    process.status()
                 ));
             }
             let others = process.members().iter().map(|it| it.id).filter(|other| other != id);

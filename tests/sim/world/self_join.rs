@@ -258,7 +258,7 @@ impl World {
         let seeds = if self.bug == Some(Bug::FounderServesAlone) { 1 } else { self.hosts.len() };
         let phase = JoinPhase::of(MemberId(id), process.members(), seeds);
         process.lifecycle.report_join(phase);
-        let leader = process.standing().leader.0;
+        let leader = process.status().leader.0;
         let is_reachable = self.is_awake(leader) && self.net.connects(id, leader);
         if phase.is_none() {
             self.node(id).is_joining = false;

@@ -122,9 +122,9 @@ impl World {
         let process = node.process.as_mut().expect("just seen");
         process.runtime.set_clock(clock);
         process.ports.conditions = conditions;
-        let (before, last_entry) = (process.standing(), process.raft.raft.driver.last_entry());
+        let (before, last_entry) = (process.status(), process.raft.raft.driver.last_entry());
         let result = work(process);
-        let (after, (blocked, tasks)) = (process.standing(), process.runtime.finish());
+        let (after, (blocked, tasks)) = (process.status(), process.runtime.finish());
         if blocked > 0 {
             // Only Raft waits for the disk. What it has posted meanwhile comes first.
             node.threads[Thread::Raft as usize].1 = now + blocked + 1;

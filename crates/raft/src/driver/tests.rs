@@ -2,10 +2,11 @@
 
 use super::*;
 use crate::bootstrap::bootstrap;
-use crate::ready::{Turn, World};
+use crate::effect::RaftEffect;
+use crate::ready::ReadyOutput;
 use raft::Storage as _;
 use rusd_cluster::members::{Member, Members};
-use rusd_pb::raftpb::{ConfChangeType, SnapshotMetadata};
+use rusd_pb::raftpb::{ConfChangeType, Snapshot, SnapshotMetadata};
 
 pub(crate) struct NoArchive;
 impl Archive for NoArchive {
@@ -49,30 +50,44 @@ pub(crate) struct Outside {
     committed: u64,
 }
 
-impl World for Outside {
-    fn send(&mut self, messages: Vec<Message>) {
-        self.mail.extend(messages);
+impl Outside {
+    /// Runs an effect that is I/O. Returns the number of a Ready that is durable at once.
+    pub(crate) fn io<W, R>(&mut self, effect: &RaftEffect<W, R>) -> Option<u64> {
+        match effect {
+            RaftEffect::Send(messages) => self.mail.extend_from_slice(messages),
+            RaftEffect::Append { ready, hard_state, .. } => {
+                self.saved.push(*ready);
+                self.committed = hard_state.map_or(self.committed, |state| state.commit);
+                return (!self.stalls).then_some(*ready);
+            }
+            _ => {}
+        }
+        None
     }
 
-    fn save_snapshot(&mut self, _: &Snapshot) -> Result<(), String> {
-        Ok(())
+    fn run<A: Archive>(&mut self, node: &mut Driver<A>, effect: Option<RaftEffect<(), ()>>) {
+        if let Some(ready) = effect.and_then(|effect| self.io(&effect)) {
+            self.persisted(node, ready);
+        }
     }
 
-    fn save(&mut self, n: u64, state: Option<&HardState>, _: &[Entry]) -> Result<bool, String> {
-        self.saved.push(n);
-        self.committed = state.map_or(self.committed, |state| state.commit);
-        Ok(!self.stalls)
+    fn persisted<A: Archive>(&mut self, node: &mut Driver<A>, ready: u64) {
+        let effect = node.on_persisted(ready);
+        self.run(node, effect);
     }
 
-    fn sync(&mut self) -> Result<(), String> {
-        Ok(())
+    fn process<A: Archive>(&mut self, node: &mut Driver<A>) -> Option<ReadyOutput> {
+        let mut effects = Vec::new();
+        let output = node.process_ready(&mut effects);
+        effects.into_iter().for_each(|effect| self.run(node, Some(effect)));
+        output
     }
 }
 
 /// Everything that a node has to do, applied at once.
-pub(crate) fn run(node: &mut Driver<NoArchive>, outside: &mut Outside) -> Turn {
-    let mut all = Turn::default();
-    while let Some(turn) = node.turn(outside).unwrap() {
+pub(crate) fn run(node: &mut Driver<NoArchive>, outside: &mut Outside) -> ReadyOutput {
+    let mut all = ReadyOutput::default();
+    while let Some(turn) = outside.process(node) {
         turn.committed.iter().for_each(|entry| node.applied(entry.index));
         all.committed.extend(turn.committed);
         all.read_states.extend(turn.read_states);
@@ -127,16 +142,16 @@ pub(crate) fn led(count: u64) -> Vec<Driver<NoArchive>> {
 fn a_single_member_leads_at_term_2_and_commits_after_its_save() {
     let mut nodes = [node(1, 1)];
     assert!(nodes[0].is_single_voter());
-    assert!(nodes[0].standing().is_alone);
+    assert!(nodes[0].status().is_alone);
     nodes[0].campaign().unwrap();
     settle(&mut nodes);
-    assert_eq!(nodes[0].standing().term, 2);
-    assert!(nodes[0].standing().is_leader);
+    assert_eq!(nodes[0].status().term, 2);
+    assert!(nodes[0].status().is_leader);
     nodes[0].propose(vec!["a".into(), "b".into()]).unwrap();
     let mut outside = Outside { stalls: true, ..Outside::default() };
     assert!(run(&mut nodes[0], &mut outside).committed.is_empty());
     let [number] = outside.saved[..] else { panic!("{:?}", outside.saved) };
-    nodes[0].saved(number, &mut outside);
+    outside.persisted(&mut nodes[0], number);
     assert_eq!(run(&mut nodes[0], &mut outside).committed.len(), 2);
 }
 
@@ -147,9 +162,9 @@ fn neither_a_learner_nor_a_voter_leaves_a_member_alone() {
         let mut change = ConfChange { node_id: 2, ..ConfChange::default() };
         change.set_change_type(kind);
         nodes[0].apply_conf_change(&Change::V1(change)).unwrap();
-        assert!(!nodes[0].standing().is_alone, "{kind:?}");
+        assert!(!nodes[0].status().is_alone, "{kind:?}");
     }
-    assert!(!node(1, 3).standing().is_alone);
+    assert!(!node(1, 3).status().is_alone);
 }
 
 #[test]
@@ -158,7 +173,7 @@ fn three_members_replicate_and_a_follower_forwards() {
     assert!(nodes[1].propose(vec!["early".into()]).is_err());
     nodes[0].campaign().unwrap();
     settle(&mut nodes);
-    assert!(nodes[0].standing().is_leader);
+    assert!(nodes[0].status().is_leader);
     nodes[1].propose(vec!["x".into()]).unwrap();
     let applied = settle(&mut nodes);
     for entries in &applied {
@@ -202,11 +217,11 @@ fn who_needs_what_the_log_has_released_gets_a_snapshot_and_then_the_log() {
     nodes[0].propose(vec!["after".into()]).unwrap();
     talk(&mut nodes, |_| false);
     assert_eq!(nodes[2].last_entry(), (13, 2));
-    assert_eq!(nodes[2].standing().committed, 13);
+    assert_eq!(nodes[2].status().committed, 13);
     // It may campaign although the snapshot is not in the machine yet.
     nodes[0].transfer_leader(MemberId(3));
     talk(&mut nodes, |_| false);
-    assert!(nodes[2].standing().is_leader);
+    assert!(nodes[2].status().is_leader);
 }
 
 /// Raft knows of a commit with the message that brings the entries, or the snapshot. Who writes it
@@ -237,14 +252,14 @@ fn a_commit_index_waits_for_what_it_commits() {
     let install = Message { snapshot: Some(snapshot), ..from_leader(MessageType::MsgSnapshot) };
     let follower = &mut nodes[1];
     let mut outside = Outside::default();
-    follower.save_commit(&mut outside).unwrap();
+    follower.persist_new_commit::<(), ()>().map(|append| outside.io(&append));
     for (message, before, after) in [(append, last, last + 2), (install, last + 2, last + 50)] {
         follower.step(message).unwrap();
-        follower.save_commit(&mut outside).unwrap();
-        follower.secure_commit(&mut outside).unwrap();
+        follower.persist_new_commit::<(), ()>().map(|append| outside.io(&append));
+        outside.io(&follower.persist_commit::<(), ()>());
         assert_eq!(outside.committed, before);
         run(follower, &mut outside);
-        follower.save_commit(&mut outside).unwrap();
+        follower.persist_new_commit::<(), ()>().map(|append| outside.io(&append));
         assert_eq!(outside.committed, after);
     }
 }
@@ -259,14 +274,14 @@ fn leadership_is_handed_over_to_a_voter() {
     nodes[0].transfer_leader(MemberId(1));
     nodes[1].transfer_leader(MemberId(1));
     settle(&mut nodes);
-    assert!(nodes[0].standing().is_leader && nodes[0].takes_proposals());
+    assert!(nodes[0].status().is_leader && nodes[0].takes_proposals());
     nodes[0].transfer_leader(MemberId(3));
     assert!(!nodes[0].takes_proposals());
     assert!(nodes[0].propose(vec!["x".into()]).is_err());
     settle(&mut nodes);
-    assert!(nodes[2].standing().is_leader && nodes[0].takes_proposals());
-    assert_eq!(nodes[0].standing().leader, MemberId(3));
-    assert_eq!(nodes[0].standing().term, 3);
+    assert!(nodes[2].status().is_leader && nodes[0].takes_proposals());
+    assert_eq!(nodes[0].status().leader, MemberId(3));
+    assert_eq!(nodes[0].status().term, 3);
 }
 
 /// With proposals on their way, at whose commit the crate would panic: in a message, or not
@@ -280,18 +295,18 @@ fn a_leader_that_is_removed_goes_on_and_commits_nothing() {
         settle(&mut nodes);
         nodes[0].propose(vec!["x".into()]).unwrap();
         let mut outside = Outside::default();
-        nodes[0].turn(&mut outside).unwrap();
+        outside.process(&mut nodes[0]);
         let late = outside.mail;
         if unsaved {
             nodes[0].propose(vec!["y".into()]).unwrap();
         }
         nodes[0].apply_conf_change(&Change::V1(change.clone())).unwrap();
-        assert_eq!(nodes[0].standing().is_leader, !unsaved);
+        assert_eq!(nodes[0].status().is_leader, !unsaved);
         assert!(!nodes[0].takes_proposals() && !nodes[0].can_read_index());
-        let committed = nodes[0].standing().committed;
+        let committed = nodes[0].status().committed;
         deliver(&mut nodes, late);
         settle(&mut nodes);
-        assert_eq!(nodes[0].standing().committed, committed);
+        assert_eq!(nodes[0].status().committed, committed);
     }
 }
 
@@ -362,7 +377,7 @@ fn what_a_disk_has_not_finished_is_not_said_and_all_else_is() {
     assert_eq!(kinds(&stalled.mail), [MessageType::MsgHeartbeatResponse]);
     stalled.mail.clear();
     let number = *stalled.saved.last().unwrap();
-    nodes[1].saved(number, &mut stalled);
+    stalled.persisted(&mut nodes[1], number);
     assert_eq!(kinds(&stalled.mail), [MessageType::MsgAppendResponse]);
 }
 
@@ -375,12 +390,12 @@ fn who_votes_alone_says_nothing_in_a_term_that_is_not_on_disk() {
     nodes[0].campaign().unwrap();
     let mut outside = Outside { stalls: true, ..Outside::default() };
     run(&mut nodes[0], &mut outside);
-    assert!(nodes[0].standing().is_leader);
+    assert!(nodes[0].status().is_leader);
     nodes[0].tick();
     run(&mut nodes[0], &mut outside);
     assert!(outside.mail.is_empty(), "{:?}", outside.mail);
     let number = *outside.saved.last().unwrap();
-    nodes[0].saved(number, &mut outside);
+    outside.persisted(&mut nodes[0], number);
     assert!(outside.mail.iter().any(|message| message.get_msg_type() == MessageType::MsgAppend));
     outside.mail.clear();
     nodes[0].tick();
@@ -412,10 +427,10 @@ fn a_leader_whose_port_refuses_is_not_waited_for() {
             node.report_refusal(MemberId(2));
         }
     }
-    assert!(nodes[0].standing().is_leader && nodes[0].standing().term == 2);
+    assert!(nodes[0].status().is_leader && nodes[0].status().term == 2);
     // Gone: the next voter leads long before an election timeout of 10 ticks is over.
     let mut ticks = 0;
-    while !nodes[1].standing().is_leader {
+    while !nodes[1].status().is_leader {
         ticks += 1;
         let mut outside = Outside::default();
         for node in &mut nodes[1..] {
@@ -433,7 +448,7 @@ fn a_leader_whose_port_refuses_is_not_waited_for() {
         }
         assert!(ticks < 10);
     }
-    assert_eq!((ticks, nodes[1].standing().term), (3, 3));
+    assert_eq!((ticks, nodes[1].status().term), (3, 3));
 }
 
 #[test]
@@ -481,7 +496,7 @@ fn a_member_that_is_far_behind_gets_the_log_a_little_at_a_time() {
     for _ in 0..200 {
         let mut outside = Outside::default();
         for node in &mut nodes {
-            while node.turn(&mut outside).unwrap().is_some() {}
+            while outside.process(node).is_some() {}
         }
         let is_old = |message: &&Message| message.entries.iter().any(|entry| entry.term == 1);
         most = outside.mail.iter().filter(is_old).count().max(most);
@@ -490,7 +505,7 @@ fn a_member_that_is_far_behind_gets_the_log_a_little_at_a_time() {
         }
     }
     assert_eq!(most, limits::RAFT_INFLIGHT_FROM_DISK_MAX);
-    assert_eq!(nodes[1].standing().committed, 401);
+    assert_eq!(nodes[1].status().committed, 401);
 }
 
 #[test]
@@ -512,7 +527,7 @@ fn a_heartbeat_makes_up_for_a_lost_acknowledgement() {
     nodes[0].propose(vec!["a".into()]).unwrap();
     talk(&mut nodes, |message| message.from == 3);
     let (last, _) = nodes[0].last_entry();
-    assert_eq!(nodes[2].standing().committed, last);
+    assert_eq!(nodes[2].status().committed, last);
     assert_eq!(nodes[0].progress(MemberId(3)), Ok((last - 1, last)));
     nodes[0].tick();
     settle(&mut nodes);
@@ -560,11 +575,11 @@ fn follower_whose_disk_hangs_during_a_probe_learns_that_it_is_outrun() {
             run(&mut nodes[at], &mut disks[at]);
             deliver(&mut nodes, std::mem::take(&mut disks[at].mail));
         }
-        if nodes[0].standing().is_leader {
+        if nodes[0].status().is_leader {
             nodes[0].propose(vec!["a".into()]).unwrap();
             nodes[0].tick();
         }
     }
-    assert!(nodes[0].is_probing(3) && nodes[0].standing().committed > 10);
+    assert!(nodes[0].is_probing(3) && nodes[0].status().committed > 10);
     assert!(nodes[2].is_outrun() && !nodes[1].is_outrun());
 }

@@ -1,70 +1,61 @@
-//! Changes of members: proposed one at a time, and taken by raft when the store has applied them
-//! and the disk cannot forget that they are committed. Raft takes one that the table of members has
-//! rejected as a change of nothing.
+//! Membership changes. They are proposed one at a time, and Raft applies one once the store has,
+//! and its commit is durable. One that the store has rejected changes nothing.
 
-use super::{Deed, Outside, RaftNode};
+use super::RaftNode;
 use crate::driver::Change;
+use crate::effect::RaftEffect;
 use crate::log::Archive;
 use rusd_base::limits::CHANGES_PENDING_MAX;
 use rusd_pb::raftpb::{ConfChange, ConfState};
 use std::collections::VecDeque;
 
-/// Changes on their way.
 pub(super) struct Changes<W> {
-    /// Asked for here, each proposed when raft would take it.
-    asked: VecDeque<(ConfChange, W)>,
-    /// Indexes of those that the store has and raft has not taken yet.
-    pub(super) untaken: VecDeque<u64>,
+    /// Each is proposed once Raft would accept it.
+    queued: VecDeque<(ConfChange, W)>,
+    /// The indexes of those that went to the store, and that Raft has not applied yet.
+    pub(super) unapplied: VecDeque<u64>,
 }
 
 impl<W> Default for Changes<W> {
     fn default() -> Self {
-        Changes { asked: VecDeque::new(), untaken: VecDeque::new() }
+        Changes { queued: VecDeque::new(), unapplied: VecDeque::new() }
     }
 }
 
 impl<A: Archive, W, R> RaftNode<A, W, R> {
-    /// Takes a change of members to propose, and who waits for it to be in force. Who waits comes
-    /// back if too many do already.
+    /// Queues a membership change. Returns its waiter if the queue is full.
     pub fn change(&mut self, change: ConfChange, waiter: W) -> Result<(), W> {
-        if self.changes.asked.len() >= CHANGES_PENDING_MAX {
+        if self.changes.queued.len() >= CHANGES_PENDING_MAX {
             return Err(waiter);
         }
-        self.changes.asked.push_back((change, waiter));
+        self.changes.queued.push_back((change, waiter));
         Ok(())
     }
 
     pub(super) fn forget_abandoned_changes(&mut self) {
-        self.changes.asked.retain(|(_, waiter)| !(self.gone.proposer)(waiter));
+        self.changes.queued.retain(|(_, waiter)| !(self.is_cancelled.proposer)(waiter));
     }
 
-    pub(super) fn hand_on_change(&mut self, deeds: &mut Vec<Deed<W, R>>) {
+    pub(super) fn propose_change(&mut self, effects: &mut Vec<RaftEffect<W, R>>) {
         if !self.driver.takes_changes() {
             return;
         }
         self.forget_abandoned_changes();
-        let Some((change, waiter)) = self.changes.asked.pop_front() else { return };
+        let Some((change, waiter)) = self.changes.queued.pop_front() else { return };
         match self.driver.propose_change(&change) {
-            Ok(()) => self.registered.push((change.id, waiter)),
-            Err(_) => deeds.push(Deed::Dropped(vec![waiter])),
+            Ok(()) => self.proposed_waiters.push((change.id, waiter)),
+            Err(_) => effects.push(RaftEffect::FailProposals(vec![waiter])),
         }
     }
 
-    /// Writes down that the changes which the store has applied are committed. When that is on disk
-    /// [`RaftNode::take_changes`] must follow.
-    pub fn secure_changes(&mut self, outside: &mut impl Outside) -> Result<(), String> {
-        self.driver.secure_commit(outside)
-    }
-
-    /// Has raft take changes that cannot be forgotten any more: index, change, and who the members
-    /// are after it. What comes of it is to be done before anything is sent to a new member, since
-    /// one that was alone answers reads without asking anybody. An error is a state that raft
-    /// and the table of members do not share.
-    pub fn take_changes<'a>(
+    /// Applies changes whose commit is durable: the index, the change, and the members after it.
+    /// The effects must be run before anything is sent to a new member, since a member that was
+    /// alone serves reads without a read index. An error means that Raft and the store disagree.
+    pub fn apply_changes<'a>(
         &mut self,
         changes: impl IntoIterator<Item = (u64, &'a Change, &'a ConfState)>,
         applied: u64,
-    ) -> Result<Vec<Deed<W, R>>, String> {
+    ) -> Result<Vec<RaftEffect<W, R>>, String> {
         for (index, change, members) in changes {
             if self.is_overtaken(index) {
                 // Raft has the members of the snapshot.
@@ -77,13 +68,13 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
             if !raft_proto::conf_state_eq(&state, members) {
                 return Err(format!("raft has the members {state:?}, the table {members:?}"));
             }
-            if self.changes.untaken.pop_front() != Some(index) {
+            if self.changes.unapplied.pop_front() != Some(index) {
                 return Err(format!("the change of members at index {index} is out of order"));
             }
         }
-        let mut deeds = Vec::new();
-        self.follow_standing(&mut deeds);
+        let mut effects = Vec::new();
+        self.update_status(&mut effects);
         self.applied(applied);
-        Ok(deeds)
+        Ok(effects)
     }
 }

@@ -57,7 +57,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
     }
 
     /// Whatever this member's disk does: their callers wait for the disks of others.
-    pub(super) fn hand_on_forwarded(&mut self) {
+    pub(super) fn propose_forwarded(&mut self) {
         if self.forwarded.kept.is_empty() || !self.driver.takes_proposals() {
             return;
         }

@@ -95,7 +95,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
             return Ok(());
         }
         if let Some(index) = self.driver.contradicted_index(&message) {
-            if !self.standing.is_leader {
+            if !self.status.is_leader {
                 self.note_proof(Proof::Contradicted(index));
             }
             return Err(Refused::AppendContradictsCommit);
@@ -104,7 +104,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         let is_deposed = self.lost_entry().is_some_and(|lost| (1..lost.term).contains(&term));
         let stepped = if is_deposed { Ok(()) } else { self.driver.step(message) };
         match stepped {
-            Err(Refused::CommitBeyondLog) if !self.standing.is_leader => {
+            Err(Refused::CommitBeyondLog) if !self.status.is_leader => {
                 let entry = Acknowledged { index: commit, term };
                 let is_restored = self.driver.is_freshly_restored();
                 self.note_proof(if is_restored { Proof::Restored } else { Proof::Lost }(entry));

@@ -4,7 +4,6 @@ use super::RaftNode;
 use crate::log::Archive;
 use rusd_base::ids::MemberId;
 use rusd_cluster::lifecycle::{Event, Lifecycle, LogHealth, RaftRole};
-use rusd_cluster::space::{DiskState, Quorum};
 use std::cmp::Reverse;
 
 /// Election timeouts after which a leader that is to be absent steps down even if no transfer has
@@ -58,15 +57,13 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
     }
 
     fn depart(&mut self, successors: &[MemberId]) -> Departure {
-        let standing = self.driver.standing();
+        let status = self.driver.status();
         let ticks_left = match self.departure {
             Departure::Complete => return Departure::Complete,
-            Departure::None if standing.is_leader => {
+            Departure::None if status.is_leader => {
                 TRANSFER_TIMEOUTS_MAX * self.driver.election_ticks()
             }
-            Departure::Transferring { ticks_left }
-                if standing.is_leader || standing.leader.0 == 0 =>
-            {
+            Departure::Transferring { ticks_left } if status.is_leader || status.leader.0 == 0 => {
                 ticks_left - 1
             }
             Departure::None | Departure::Transferring { .. } => 0,
@@ -74,7 +71,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         if ticks_left > 0 && !successors.is_empty() {
             return Departure::Transferring { ticks_left };
         }
-        self.hand_on_forwarded();
+        self.propose_forwarded();
         self.driver.step_down();
         Departure::Complete
     }
@@ -82,7 +79,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
     /// Begins a transfer, unless one is under way. Successors are tried in turn, the one with the
     /// longest log first, since any of them may be unable to lead as well.
     fn transfer_leadership(&mut self, successors: &[MemberId]) {
-        if !self.driver.standing().is_leader || !self.driver.takes_proposals() {
+        if !self.driver.status().is_leader || !self.driver.takes_proposals() {
             return;
         }
         let own = self.driver.member();
@@ -97,19 +94,5 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         tracing::warn!("transferee-member-id" = %successor, "cannot lead: transferring leadership");
         self.transfers += 1;
         self.driver.transfer_leader(successor);
-    }
-
-    /// [`RaftNode::follow_lifecycle`] for a full member that the quorum does without.
-    #[doc(hidden)]
-    pub fn stand_by(&mut self, successors: &[MemberId]) {
-        let full = Event::Disk(DiskState::Full, Quorum::WithoutMember);
-        self.follow_lifecycle(self.lifecycle.after(full), successors);
-    }
-
-    /// [`RaftNode::follow_lifecycle`] for a member that has space again.
-    #[doc(hidden)]
-    pub fn resume(&mut self) {
-        let has_space = Event::Disk(DiskState::HasSpace, Quorum::WithoutMember);
-        self.follow_lifecycle(self.lifecycle.after(has_space), &[]);
     }
 }

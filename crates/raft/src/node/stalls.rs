@@ -31,10 +31,10 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         let elapsed = elapsed.min(now.saturating_duration_since(self.outrun_since.unwrap_or(now)));
         self.is_stalled = elapsed >= self.election_timeout.max(STALL_MIN);
 
-        let term = self.standing.term;
+        let term = self.status.term;
         // A transfer in this term has failed, and is tried again.
         let is_recent = |(of, at)| of < term && now < at + TRANSFER_INTERVAL_MIN;
-        if !self.standing.is_leader
+        if !self.status.is_leader
             || elapsed < self.election_timeout * TRANSFER_TENTHS / 10
             || self.handed_over.is_some_and(is_recent)
             || !self.driver.takes_proposals()

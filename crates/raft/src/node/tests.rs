@@ -4,22 +4,36 @@ use super::*;
 use crate::driver::tests::{self as by_hand, NoArchive, Outside as Disk, node as driver};
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_cluster::lifecycle::Event;
+use rusd_cluster::space::{DiskState, Quorum};
 
 const EVERYONE: [MemberId; 3] = [MemberId(1), MemberId(2), MemberId(3)];
 
-impl Outside for Disk {
-    fn busy_since(&mut self) -> Option<Instant> {
-        self.busy_since
-    }
+type Effects = Vec<RaftEffect<u64, char>>;
 
-    fn draw(&mut self) -> u64 {
-        1
+/// Runs the I/O among `effects`, and returns them all.
+fn perform(node: &mut TestNode, effects: Effects, disk: &mut Disk) -> Effects {
+    for effect in &effects {
+        if let Some(ready) = disk.io(effect) {
+            let released = node.on_persisted(ready);
+            perform(node, released, disk);
+        }
     }
+    effects
+}
+
+fn ready(node: &mut TestNode, now: Instant, applied: u64, disk: &mut Disk) -> Option<Effects> {
+    let effects = node.ready(now, applied, disk.busy_since, || 1)?;
+    Some(perform(node, effects, disk))
+}
+
+fn tick(node: &mut TestNode, now: Instant, disk: &mut Disk) -> Result<Effects, String> {
+    let effects = node.on_tick(now, disk.busy_since)?;
+    Ok(perform(node, effects, disk))
 }
 
 /// The only member, which waits for an election.
 fn alone(now: Instant) -> RaftNode<NoArchive, u64, char> {
-    RaftNode::new(driver(1, 1), Gone { proposer: |id| *id == 7, reader: |_| false }, now)
+    RaftNode::new(driver(1, 1), Cancellation { proposer: |id| *id == 7, reader: |_| false }, now)
 }
 
 fn proposal(id: u64) -> Proposal<u64> {
@@ -29,23 +43,23 @@ fn proposal(id: u64) -> Proposal<u64> {
 /// Its turns until nothing is left to do, with a store that applies at once.
 fn run(node: &mut RaftNode<NoArchive, u64, char>, now: Instant, disk: &mut Disk) -> Vec<String> {
     let (mut applied, mut done) = (1, Vec::new());
-    while let Some(deeds) = node.turn(now, applied, disk).unwrap() {
-        for deed in deeds {
-            done.push(match deed {
-                Deed::Stands(_) if node.standing().is_leader => "leads".to_owned(),
-                Deed::Stands(_) => "stands".to_owned(),
-                Deed::Tell(StoreWork::Apply(apply)) => {
-                    applied = apply.entries.last().unwrap().index;
-                    let data: Vec<_> = apply.entries.iter().map(|entry| &entry.data).collect();
-                    format!("apply {data:?} for {:?}", apply.waiters)
+    while let Some(effects) = ready(node, now, applied, disk) {
+        for effect in effects {
+            match effect {
+                RaftEffect::ToStore(StoreWork::Apply(batch)) => {
+                    applied = batch.entries.last().unwrap().index;
+                    let data: Vec<_> = batch.entries.iter().map(|entry| &entry.data).collect();
+                    done.push(format!("apply {data:?} for {:?}", batch.waiters));
                 }
-                Deed::Tell(_) => "snapshot".to_owned(),
-                Deed::ReadAt(index, readers) => format!("{readers:?} read at {index}"),
-                Deed::LeaderChanged(_) | Deed::Dropped(_) => "lost".to_owned(),
-            });
+                RaftEffect::ToStore(_) => done.push("snapshot".to_owned()),
+                RaftEffect::ReadIndex(at, readers) => {
+                    done.push(format!("{readers:?} read at {at}"))
+                }
+                RaftEffect::FailReads(_) | RaftEffect::FailProposals(_) => done.push("lost".into()),
+                _ => {}
+            }
         }
     }
-    done.retain(|deed| deed != "leads" && deed != "stands");
     done
 }
 
@@ -75,10 +89,10 @@ fn what_is_too_much_comes_back() {
     node.proposals.truncate(limits::APPLY_GAP_MAX as usize + 2);
     node.begin();
     run(&mut node, now, &mut Disk::default());
-    let applied = node.standing.committed - limits::APPLY_GAP_MAX;
+    let applied = node.status.committed - limits::APPLY_GAP_MAX;
     assert!(node.propose(proposal(4), applied - 1).is_err(), "the store is too far behind");
     assert!(node.propose(proposal(4), applied).is_ok());
-    node.standing.committed += limits::APPLY_GAP_MAX;
+    node.status.committed += limits::APPLY_GAP_MAX;
     assert!(node.propose(proposal(4), applied).is_ok(), "only the disk lacks these");
 }
 
@@ -89,11 +103,11 @@ fn an_idle_member_writes_its_commit_index_down_soon() {
     node.begin();
     run(&mut node, now, &mut disk);
     let saves = disk.saved.len();
-    node.tick(now + COMMIT_WRITE_DELAY / 2, &mut disk).unwrap();
+    tick(&mut node, now + COMMIT_WRITE_DELAY / 2, &mut disk).unwrap();
     assert_eq!(disk.saved.len(), saves);
-    node.tick(now + COMMIT_WRITE_DELAY, &mut disk).unwrap();
+    tick(&mut node, now + COMMIT_WRITE_DELAY, &mut disk).unwrap();
     assert_eq!(disk.saved.len(), saves + 1);
-    node.tick(now + 3 * COMMIT_WRITE_DELAY, &mut disk).unwrap();
+    tick(&mut node, now + 3 * COMMIT_WRITE_DELAY, &mut disk).unwrap();
     assert_eq!(disk.saved.len(), saves + 1, "there is nothing new");
 }
 
@@ -102,7 +116,7 @@ fn an_idle_member_writes_its_commit_index_down_soon() {
 fn hands_over(stall: Duration, stalled_others: usize, ago: Duration, timeout: u64) -> bool {
     let mut others = by_hand::led(3);
     let then = SystemClock.now();
-    let gone = Gone { proposer: |_| false, reader: |_| false };
+    let gone = Cancellation { proposer: |_| false, reader: |_| false };
     let node = RaftNode::new(others.remove(0), gone, then);
     let mut node = node.with_election_timeout(Duration::from_secs(timeout));
     node.handed_over = Some((1, then));
@@ -153,7 +167,7 @@ fn hung_leader_transfers_leadership_however_recently_it_last_did() {
 /// bytes from `sender`. So many ticks later it hears of the new leader. How many that one commits.
 fn outlive_a_hand_over(sender: usize, count: usize, bytes: usize, ticks: usize) -> usize {
     let (mut others, now) = (by_hand::led(3), SystemClock.now());
-    let gone: Gone<u64, char> = Gone { proposer: |_| false, reader: |_| false };
+    let gone: Cancellation<u64, char> = Cancellation { proposer: |_| false, reader: |_| false };
     let (mut node, mut disk) = (RaftNode::new(others.remove(0), gone, now), Disk::default());
     node.driver.transfer_leader(MemberId(2));
     (0..count).for_each(|_| others[sender - 2].propose(vec![vec![7; bytes].into()]).unwrap());
@@ -161,7 +175,7 @@ fn outlive_a_hand_over(sender: usize, count: usize, bytes: usize, ticks: usize) 
     for _ in 0..50 {
         committed += by_hand::run(&mut others[0], &mut disk).committed.len();
         by_hand::run(&mut others[1], &mut disk);
-        while node.turn(now, 4, &mut disk).unwrap().is_some() {}
+        while ready(&mut node, now, 4, &mut disk).is_some() {}
         for message in std::mem::take(&mut disk.mail) {
             if message.to != 1 {
                 others[message.to as usize - 2].step(message).unwrap();
@@ -170,11 +184,11 @@ fn outlive_a_hand_over(sender: usize, count: usize, bytes: usize, ticks: usize) 
             let ends_its_term = message.get_msg_type() == MessageType::MsgRequestVote;
             node.step(message).unwrap();
             for _ in 0..if ends_its_term { ticks } else { 0 } {
-                node.tick(now, &mut disk).unwrap();
+                tick(&mut node, now, &mut disk).unwrap();
             }
         }
     }
-    assert!(others[0].standing().is_leader);
+    assert!(others[0].status().is_leader);
     // One is the new leader's own.
     committed - 1
 }
@@ -202,8 +216,9 @@ struct Trio {
 impl Trio {
     fn new() -> Trio {
         let now = SystemClock.now();
-        let node =
-            |driver| RaftNode::new(driver, Gone { proposer: |_| false, reader: |_| false }, now);
+        let node = |driver| {
+            RaftNode::new(driver, Cancellation { proposer: |_| false, reader: |_| false }, now)
+        };
         let nodes = by_hand::led(3).into_iter().map(node).collect();
         let mut trio = Trio { nodes, stuck_at: [None; 3], now };
         trio.settle();
@@ -215,13 +230,15 @@ impl Trio {
         loop {
             let mut mail = Vec::new();
             for (node, stuck_at) in self.nodes.iter_mut().zip(self.stuck_at) {
-                let (mut disk, mut published) = (Disk::default(), node.standing());
+                let (mut disk, mut published) = (Disk::default(), node.status());
                 let mut applied = stuck_at.unwrap_or(0);
-                while let Some(deeds) = node.turn(self.now, applied, &mut disk).unwrap() {
+                while let Some(effects) = ready(node, self.now, applied, &mut disk) {
                     assert!(disk.mail.iter().all(|message| message.commit <= published.committed));
-                    published = node.standing();
-                    for deed in deeds {
-                        if let (Deed::Tell(StoreWork::Apply(apply)), None) = (deed, stuck_at) {
+                    published = node.status();
+                    for effect in effects {
+                        if let (RaftEffect::ToStore(StoreWork::Apply(apply)), None) =
+                            (effect, stuck_at)
+                        {
                             applied = apply.entries.last().unwrap().index;
                         }
                     }
@@ -239,7 +256,7 @@ impl Trio {
 
     fn tick(&mut self) {
         for node in &mut self.nodes {
-            node.tick(self.now, &mut Disk::default()).unwrap();
+            tick(node, self.now, &mut Disk::default()).unwrap();
         }
         self.settle();
     }
@@ -258,24 +275,25 @@ impl Trio {
 fn commit_index_is_published_before_it_is_sent() {
     let mut trio = Trio::new();
     trio.write(0, 1);
-    assert_eq!(trio.nodes[1].standing().committed, trio.last_index(0));
+    assert_eq!(trio.nodes[1].status().committed, trio.last_index(0));
 }
 
 #[test]
 fn standby_leader_transfers_then_acknowledges_nothing_and_catches_up_later() {
     let mut trio = Trio::new();
     for _ in 0..30 {
-        trio.nodes[0].stand_by(&[MemberId(3)]);
+        let full = Event::Disk(DiskState::Full, Quorum::WithoutMember);
+        trio.nodes[0].follow_lifecycle(Lifecycle::default().after(full), &[MemberId(3)]);
         trio.tick();
     }
-    assert!(trio.nodes[2].standing().is_leader);
-    assert_eq!(trio.nodes[0].standing().leader, MemberId(0));
-    let (term, before) = (trio.nodes[2].standing().term, trio.last_index(0));
+    assert!(trio.nodes[2].status().is_leader);
+    assert_eq!(trio.nodes[0].status().leader, MemberId(0));
+    let (term, before) = (trio.nodes[2].status().term, trio.last_index(0));
     trio.write(2, 1);
-    assert_eq!((trio.last_index(0), trio.nodes[2].standing().committed), (before, before + 1));
-    trio.nodes[0].resume();
+    assert_eq!((trio.last_index(0), trio.nodes[2].status().committed), (before, before + 1));
+    trio.nodes[0].follow_lifecycle(Lifecycle::default(), &[]);
     (0..3).for_each(|_| trio.tick());
-    assert_eq!((trio.last_index(0), trio.nodes[0].standing().term), (before + 1, term));
+    assert_eq!((trio.last_index(0), trio.nodes[0].status().term), (before + 1, term));
 }
 
 #[test]
@@ -294,7 +312,7 @@ fn follower_stops_taking_appends_while_its_store_is_far_behind() {
 }
 
 fn heartbeat_beyond_the_log(to: &TestNode) -> Message {
-    let (msg_type, term) = (MessageType::MsgHeartbeat as i32, to.standing().term);
+    let (msg_type, term) = (MessageType::MsgHeartbeat as i32, to.status().term);
     Message { msg_type, term, from: 1, to: 2, commit: 99, ..Message::default() }
 }
 
@@ -302,14 +320,14 @@ fn heartbeat_beyond_the_log(to: &TestNode) -> Message {
 fn lost_log_withholds_votes_and_ends_the_member() {
     let (mut trio, mut disk) = (Trio::new(), Disk::default());
     let node = &mut trio.nodes[1];
-    let ended = (1..100).find_map(|tick| {
+    let ended = (1..100).find_map(|ticks| {
         assert_eq!(node.step(heartbeat_beyond_the_log(node)), Err(Refused::CommitBeyondLog));
         let msg_type = MessageType::MsgRequestVote as i32;
         let context = Bytes::from_static(b"CampaignTransfer");
         let vote = Message { msg_type, context, from: 3, to: 2, term: 9, ..Message::default() };
         node.step(Message { index: 9, log_term: 8, ..vote }).unwrap();
-        while node.turn(trio.now, 0, &mut disk).unwrap().is_some() {}
-        node.tick(trio.now, &mut disk).err().map(|error| (tick, error))
+        while ready(node, trio.now, 0, &mut disk).is_some() {}
+        tick(node, trio.now, &mut disk).err().map(|error| (ticks, error))
     });
     let (ticks, error) = ended.unwrap();
     assert_eq!(ticks, log_loss::EXIT_TIMEOUTS * node.driver.election_ticks());
@@ -332,7 +350,7 @@ fn responds_to_vote(node: &mut TestNode, now: Instant) -> bool {
     let vote = Message { msg_type, from: 3, to: 2, term: 99, ..Message::default() };
     let context = Bytes::from_static(b"CampaignTransfer");
     node.step(Message { index: 999, log_term: 98, context, ..vote }).unwrap();
-    while node.turn(now, 0, &mut disk).unwrap().is_some() {}
+    while ready(node, now, 0, &mut disk).is_some() {}
     disk.mail.iter().any(|sent| sent.get_msg_type() == MessageType::MsgRequestPreVoteResponse)
 }
 
@@ -342,11 +360,11 @@ fn lost_log_withholds_votes_after_its_leader_has_gone_and_after_a_restart() {
     let [_, node, restarted] = &mut trio.nodes[..] else { unreachable!() };
     assert!(responds_to_vote(node, trio.now));
     assert!(node.step(heartbeat_beyond_the_log(node)).is_err());
-    (0..1000).for_each(|_| assert!(node.tick(trio.now, &mut Disk::default()).is_ok()));
+    (0..1000).for_each(|_| assert!(tick(node, trio.now, &mut Disk::default()).is_ok()));
     assert!(!responds_to_vote(node, trio.now));
 
     restarted.resume_lost_entry(node.lost_entry().unwrap());
-    (0..1000).for_each(|_| assert!(restarted.tick(trio.now, &mut Disk::default()).is_ok()));
+    (0..1000).for_each(|_| assert!(tick(restarted, trio.now, &mut Disk::default()).is_ok()));
     assert!(restarted.log_health().is_behind && !restarted.votes());
 }
 
@@ -360,13 +378,13 @@ fn lost_log_votes_again_once_a_later_leader_has_sent_its_entries_and_not_before(
     later.nodes[1].resume_lost_entry(node.lost_entry().unwrap());
     for _ in 0..100 {
         node.step(Message { term: proof.term + 1, from: 3, commit: 0, ..proof.clone() }).unwrap();
-        node.tick(trio.now, &mut Disk::default()).unwrap();
+        tick(node, trio.now, &mut Disk::default()).unwrap();
     }
     assert!(node.log_health().is_behind, "heartbeats bring no entries");
 
     later.nodes[0].driver.transfer_leader(MemberId(3));
     (0..2).for_each(|_| later.tick());
-    assert!(later.nodes[2].standing().is_leader && !later.nodes[1].log_health().is_behind);
+    assert!(later.nodes[2].status().is_leader && !later.nodes[1].log_health().is_behind);
 }
 
 #[test]
@@ -376,7 +394,7 @@ fn lost_log_does_not_help_a_deposed_leader() {
     let node = &mut trio.nodes[1];
     node.resume_lost_entry(Acknowledged { index: 99, term: old.term + 1 });
     node.step(old).unwrap();
-    while node.turn(trio.now, 0, &mut disk).unwrap().is_some() {}
+    while ready(node, trio.now, 0, &mut disk).is_some() {}
     assert_eq!(disk.mail, []);
 }
 
@@ -402,7 +420,7 @@ fn contradicted_commit_ends_the_member_only_if_the_leader_insists() {
         other.write(0, 1);
         let error = (0..100).find_map(|_| {
             assert_eq!(other.nodes[1].step(contradiction.clone()), refused);
-            other.nodes[1].tick(other.now, &mut Disk::default()).err()
+            tick(&mut other.nodes[1], other.now, &mut Disk::default()).err()
         });
         assert!(error.unwrap().contains("another history"));
     }
@@ -417,7 +435,7 @@ fn leader_without_a_store_transfers_leadership_and_keeps_voting() {
         trio.nodes[2].follow_lifecycle(repairing, &EVERYONE);
         trio.tick();
     }
-    assert!(trio.nodes[1].standing().is_leader, "only two votes without a store can elect it");
+    assert!(trio.nodes[1].status().is_leader, "only two votes without a store can elect it");
 }
 
 #[test]
@@ -457,7 +475,7 @@ fn proposals_wait_for_at_most_one_write_of_a_disk_that_is_never_idle() {
         let mut disk = busy_disk(now);
         sent_after_proposal(&mut node, 1, now, &mut disk);
         assert_eq!(sent_after_proposal(&mut node, 1, now, &mut disk), 0, "a batch gathers");
-        node.saved(0, &mut disk);
+        node.on_persisted(0);
         assert!(sent_after_proposal(&mut node, 1, now, &mut disk) >= 2);
     }
 }
@@ -469,7 +487,7 @@ fn proposals_do_not_wait_for_a_slow_disk() {
         let mut disk = busy_disk(now);
         run(&mut node, now, &mut disk);
         assert_eq!(sent_after_proposal(&mut node, 1, now + fsync / 2, &mut disk), 1);
-        node.saved(0, &mut disk);
+        node.on_persisted(0);
         disk.busy_since = Some(now + fsync);
         for _ in 0..3 {
             assert_eq!(sent_after_proposal(&mut node, 1, now + fsync, &mut disk), 1);

@@ -1,4 +1,4 @@
-//! One committed entry: the one place that applies entries, at a start and later.
+//! Decodes and applies one committed entry, during recovery and afterwards.
 
 use crate::apply::{self, Applied, Effect, Machine, Payload, Reply, payload};
 use rusd_base::error::Result;
@@ -6,34 +6,49 @@ use rusd_cluster::members::{PeerChange, Rejected, Subject, subject};
 use rusd_cluster::state::Cluster;
 use rusd_cluster::v2::Time;
 use rusd_cluster::version;
-use rusd_mvcc::backend::Op;
+use rusd_mvcc::backend::{BackendError, Op};
 use rusd_pb::etcdserverpb as rpc;
 use rusd_pb::raftpb::{ConfState, Entry};
 use rusd_raft::driver::Change;
 
-/// What the cluster has agreed on. The two have positions of their own: at a start the table of
-/// members and the v2 tree begin at the newest snapshot, the machine with what its engine has.
+/// Why an entry or a snapshot cannot be applied. The member must exit.
+#[derive(Debug, thiserror::Error)]
+pub enum ApplyError {
+    #[error("entry {0}: {1}")]
+    BadEntry(u64, prost::DecodeError),
+    #[error("entry {0}: {1}")]
+    Corruption(u64, BackendError),
+    /// Of a copy that is catching up.
+    #[error("{0}")]
+    CorruptCopy(BackendError),
+    #[error("the snapshot at index {0}: {1}")]
+    BadSnapshot(u64, String),
+}
+
+/// Everything that entries change. Each part has its own position: at a start `cluster` is at the
+/// newest snapshot, and `machine` at what the engine has.
 #[derive(Debug)]
-pub struct Agreed {
-    /// Keys, leases, users, alarms.
+pub struct ReplicatedState {
+    /// The store: keys, leases, users and alarms.
     pub machine: Machine,
     /// Members and the v2 tree.
     pub cluster: Cluster,
 }
 
+/// A decoded entry.
 #[derive(Clone)]
 pub enum EntryContent {
-    /// Nothing: with this entry a leader begins its term.
+    /// The empty entry with which a leader begins its term.
     Nothing,
     V2(Box<rpc::Request>),
     V3(Box<rpc::InternalRaftRequest>),
     Change(Box<Changed>),
 }
 
-/// A change of members, and what became of it.
+/// A membership change and its outcome.
 #[derive(Clone)]
 pub struct Changed {
-    /// As raft has to take it: a rejected one as a change of nothing.
+    /// For Raft to apply. A rejected one changes nothing.
     pub change: Change,
     pub outcome: std::result::Result<PeerChange, Rejected>,
     /// What raft must have after it.
@@ -50,53 +65,46 @@ impl Changed {
     }
 }
 
-/// What an applied entry gave.
+/// An entry's request and its outcome.
 #[derive(Clone)]
-pub struct Done {
-    /// By which its proposer knows it; 0 for none.
+pub struct AppliedEntry {
+    /// The request ID; 0 for none.
     pub id: u64,
-    pub asked: EntryContent,
+    pub content: EntryContent,
     pub result: Result<Reply>,
+    /// What the store has changed. The replica gathers these for the whole batch.
     pub effects: Vec<Effect>,
-    /// The table of members is another one.
     pub members_changed: bool,
     /// The cluster has an older version from now on.
     pub version_fell: bool,
 }
 
-impl Agreed {
-    /// Applies an entry; `now` is the time of day, which v2 nodes with a time to live begin at.
-    /// What the machine has already it does not take again. An error is an entry that cannot be
-    /// read, or damage below the store: nothing can be applied from then on.
-    pub fn apply(&mut self, entry: &Entry, now: Time) -> std::result::Result<Done, String> {
-        let done = self.apply_despite_damage(entry, now)?;
-        self.machine.damage().map_or(Ok(done), |damage| Err(damage.to_string()))
-    }
-
-    /// The same, but members and tree go on without a damaged machine.
-    pub(super) fn apply_despite_damage(
+impl ReplicatedState {
+    /// Applies an entry to each part that lacks it. A lost store skips it, while the members and
+    /// the v2 tree go on. `now` is the time of day, from which the TTL of a v2 node counts.
+    pub fn apply_entry(
         &mut self,
         entry: &Entry,
         now: Time,
-    ) -> std::result::Result<Done, String> {
+    ) -> std::result::Result<AppliedEntry, ApplyError> {
         let (index, term) = (entry.index, entry.term);
         let (mut result, mut effects) = (Ok(Reply::Empty), Vec::new());
         let mut version_fell = false;
-        let (id, members_changed, asked) = if let Some(change) = Change::of(entry) {
+        let (id, members_changed, content) = if let Some(change) = Change::of(entry) {
             let (id, changed);
             (id, changed, result) = self.change(index, change);
             (id, changed.outcome.is_ok(), EntryContent::Change(Box::new(changed)))
         } else {
-            match payload(entry).map_err(|error| error.to_string())? {
+            match payload(entry).map_err(|error| ApplyError::BadEntry(index, error))? {
                 Payload::Empty => (0, false, EntryContent::Nothing),
                 Payload::V2(request) => {
                     if let Subject::Version(version) = subject(&request) {
                         version_fell = version::falls(self.cluster.members().version(), version);
                     }
                     // What the tree refuses is refused by all members.
-                    let (members_changed, told) = self.cluster.apply_v2(&request, now);
-                    if told != Ok(None) {
-                        result = Ok(Reply::Tree(Box::new(told)));
+                    let (members_changed, response) = self.cluster.apply_v2(&request, now);
+                    if response != Ok(None) {
+                        result = Ok(Reply::Tree(Box::new(response)));
                     }
                     (request.id, members_changed, EntryContent::V2(request))
                 }
@@ -113,10 +121,10 @@ impl Agreed {
                 }
             }
         };
-        if !matches!(&asked, EntryContent::V3(request) if !is_attributes(request)) {
-            self.machine.record(index, term, self.rows_of_members(&asked));
+        if !matches!(&content, EntryContent::V3(request) if !is_attributes(request)) {
+            self.machine.record(index, term, self.rows_of_members(&content));
         }
-        Ok(Done { id, asked, result, effects, members_changed, version_fell })
+        Ok(AppliedEntry { id, content, result, effects, members_changed, version_fell })
     }
 
     fn change(&mut self, index: u64, change: Change) -> (u64, Changed, Result<Reply>) {
@@ -141,9 +149,9 @@ impl Agreed {
     }
 
     /// The rows that the newest entry has left in the engine on behalf of membership.
-    pub fn rows_of_members(&self, asked: &EntryContent) -> Vec<Op> {
+    pub fn rows_of_members(&self, content: &EntryContent) -> Vec<Op> {
         let members = self.cluster.members();
-        match asked {
+        match content {
             EntryContent::Nothing => Vec::new(),
             EntryContent::V2(request) => apply::v2_rows(request, members),
             EntryContent::V3(request) => match &request.cluster_member_attr_set {
@@ -155,7 +163,7 @@ impl Agreed {
     }
 }
 
-/// Whether it is what a member says about itself, in which the machine has no part.
+/// Whether it publishes a member's name and client URLs, which the store does not apply.
 pub(super) fn is_attributes(request: &rpc::InternalRaftRequest) -> bool {
     request.cluster_member_attr_set.is_some()
 }

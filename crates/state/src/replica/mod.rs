@@ -1,149 +1,92 @@
-//! What a member does with what raft commits. Values in, deeds out: [`Replica`] says what there is
-//! to do, in order, and whoever drives it does that: StoreActor, and the simulation. A start drives
-//! [`Recovery`], since nobody is there yet to be told.
+//! Applies what Raft commits, in order. [`Replica`] returns the [`StoreEffect`]s that StoreActor
+//! must run. At a start there is nobody to notify yet, and [`Recovery`] applies the entries.
 
-pub mod consistency_check;
-pub mod digest_log;
+mod effect;
 mod entry;
-pub mod history_check;
+mod loss;
 mod recovery;
 mod snapshot;
 mod store_ahead;
 mod store_replacement;
 
-pub use entry::{Agreed, Changed, Done, EntryContent};
+pub use effect::{AppliedChange, StoreEffect};
+pub use entry::{AppliedEntry, ApplyError, Changed, EntryContent, ReplicatedState};
+pub use loss::{LossCause, OTHER_HISTORY, StoreLoss};
 pub use recovery::{Gap, Recovery};
 pub use snapshot::Point;
-pub use store_ahead::OTHER_HISTORY;
 pub use store_replacement::CatchUp;
 
-use crate::apply::{Effect, Event, Reply, TokenChange};
+use crate::apply::{Effect, Event, Reply};
+use crate::consistency::digest_log::{DigestLog, EntryDigest};
+use crate::consistency::digests::{DigestCheck, DigestResponse, Finding};
 use crate::lease;
-use consistency_check::Agreement;
-use digest_log::Trail;
 use rusd_base::error::{Error, Result};
 use rusd_base::ids::MemberId;
-use rusd_cluster::members::{Members, PeerChange, Rejected};
-use rusd_cluster::v2::{Image, Time};
-use rusd_mvcc::backend::BackendError;
-use rusd_pb::etcdserverpb as rpc;
-use rusd_pb::raftpb::{Entry, Message};
-use rusd_raft::driver::Standing;
-use rusd_raft::node::{Apply, StoreWork};
+use rusd_cluster::members::PeerChange;
+use rusd_cluster::v2::Time;
+use rusd_pb::raftpb::Entry;
+use rusd_raft::driver::NodeStatus;
+use rusd_raft::effect::{CommittedBatch, StoreWork};
 use snapshot::Installing;
 use std::collections::HashMap;
+use std::ops::Range;
 use store_ahead::StoreAhead;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// A conf change that is applied here, for raft.
-pub struct AppliedChange<W> {
-    pub index: u64,
-    pub changed: Changed,
-    /// Who asked for it, and the outcome.
-    pub answer: Option<(W, Result<Reply>)>,
-}
-
-/// What there is to do. The order in which deeds come is the order in which they must be done:
-/// whoever has an answer sees everything that led to it.
-pub enum Deed<W> {
-    /// A change of members had this outcome; the members before it are still published.
-    Changed(std::result::Result<PeerChange, Rejected>),
-    Members(Box<Members>),
-    Alarms(Vec<rpc::AlarmMember>),
-    /// Where the cluster is under way down to.
-    Downgrade(Option<String>),
-    Tokens(TokenChange),
-    /// Users, roles or whether authentication is enabled changed.
-    AuthChanged,
-    /// A NOSPACE alarm is to be raised.
-    RaiseNoSpace,
-    Leases(Vec<lease::Change>),
-    /// This member leads in this term, and has applied everything before its leadership.
-    Promoted(u64),
-    Events(Vec<(i64, Vec<Event>)>),
-    /// Everything up to the entry with this index and term is applied.
-    Applied(u64, u64),
-    Answers(Vec<(W, Result<Reply>)>),
-    /// This member is none of the cluster any more.
-    Removed,
-    Changes(Vec<AppliedChange<W>>),
-    /// There is something to compact.
-    Compact,
-    /// A machine is wanted of the snapshot that a leader sent.
-    Open {
-        index: u64,
-        term: u64,
-    },
-    /// The store is another one: leases and watchers begin anew.
-    Restored,
-    /// For raft: the leader's snapshot at this index is in place.
-    Installed(u64),
-    /// This message is to leave with the tree, and the rows of this moment.
-    Send(Box<Message>, Image),
-    /// For this reason the store lacks what is applied from now on: nobody may read it.
-    GaveUp(String),
-    /// For this reason the store is of another history than the log. A restart could not tell, so
-    /// it has to be noted on the disk.
-    Diverged(String),
-    /// Another one has taken its place, and has all that is applied.
-    Healed,
-}
-
-/// See the module. `W` waits for answers.
+/// See the module. `W` waits for a proposal's result.
 pub struct Replica<W> {
     own: MemberId,
-    /// Whoever drives the replica has the state compacted and says who wants events; entries come
-    /// to it by [`Replica::take`] alone.
-    pub state: Agreed,
+    /// Public for compaction and reads. Entries reach it only through [`Replica::apply`].
+    pub state: ReplicatedState,
+    /// By request ID.
     waiters: HashMap<u64, W>,
-    /// Who wrote beyond the quota is answered after this member's NOSPACE alarm is in the log, as
-    /// in etcd (v3.5.17 `server.go` applyEntryNormal), so that whoever sees the error also sees the
-    /// alarm.
-    refused: Vec<W>,
-    /// That alarm is proposed.
-    raising: bool,
+    /// Writes beyond the quota. They get their error after the NOSPACE alarm is applied, so that a
+    /// client which sees the one also sees the other (etcd v3.5.17 `server.go` applyEntryNormal).
+    over_quota: Vec<W>,
+    is_alarm_proposed: bool,
     installing: Option<Installing<W>>,
-    /// Index and term of the newest entry that members and tree have.
+    /// Index and term of the newest entry that the members and the v2 tree have.
     applied: (u64, u64),
     has_store: bool,
     store_ahead: Option<StoreAhead>,
-    trail: Trail,
-    agreement: Agreement,
+    digest_log: DigestLog,
+    digest_check: DigestCheck,
 }
 
+/// The effects of a batch of entries. Most kinds are gathered, and emitted once at its end.
 struct Batch<W> {
-    standing: Standing,
-    deeds: Vec<Deed<W>>,
+    status: NodeStatus,
+    effects: Vec<StoreEffect<W>>,
     leases: Vec<lease::Change>,
     events: Vec<(i64, Vec<Event>)>,
-    answers: Vec<(W, Result<Reply>)>,
+    responses: Vec<(W, Result<Reply>)>,
     changes: Vec<AppliedChange<W>>,
 }
 
 impl<W> Batch<W> {
-    fn tell_leases(&mut self) {
+    fn emit_leases(&mut self) {
         if !self.leases.is_empty() {
-            self.deeds.push(Deed::Leases(std::mem::take(&mut self.leases)));
+            self.effects.push(StoreEffect::ToLeaseKeeper(std::mem::take(&mut self.leases)));
         }
     }
 }
 
 impl<W> Replica<W> {
     /// Takes over the recovered state.
-    pub fn new(own: MemberId, state: Agreed) -> Replica<W> {
-        let (waiters, refused) = (HashMap::new(), Vec::new());
+    pub fn new(own: MemberId, state: ReplicatedState) -> Replica<W> {
         let applied = state.machine.position();
         Replica {
             own,
             state,
-            waiters,
-            refused,
-            raising: false,
+            waiters: HashMap::new(),
+            over_quota: Vec::new(),
+            is_alarm_proposed: false,
             installing: None,
             applied,
             has_store: true,
             store_ahead: None,
-            trail: Trail::behind(applied.0),
-            agreement: Agreement::new(own),
+            digest_log: DigestLog::after(applied.0),
+            digest_check: DigestCheck::new(own),
         }
     }
 
@@ -152,114 +95,116 @@ impl<W> Replica<W> {
         self.applied.0
     }
 
-    /// Forgets who waits in vain. Whether a NOSPACE alarm is to be proposed again: it did not come
-    /// although someone still waits for it, so it was lost with a leader. With nobody waiting, the
-    /// next write beyond the quota proposes.
-    pub fn sweep(&mut self, is_gone: impl Fn(&W) -> bool) -> bool {
-        self.waiters.retain(|_, waiter| !is_gone(waiter));
-        self.refused.retain(|waiter| !is_gone(waiter));
-        self.raising = !self.refused.is_empty();
-        self.raising
+    /// Drops the waiters of cancelled calls. Returns whether to propose the NOSPACE alarm again: a
+    /// write still waits for it, so it was lost with a leader.
+    pub fn sweep(&mut self, is_cancelled: impl Fn(&W) -> bool) -> bool {
+        self.waiters.retain(|_, waiter| !is_cancelled(waiter));
+        self.over_quota.retain(|waiter| !is_cancelled(waiter));
+        self.is_alarm_proposed = !self.over_quota.is_empty();
+        self.is_alarm_proposed
     }
 
-    /// Does what raft tells, or keeps it until a machine is there that is on its way. `now` is the
-    /// time of day; `applied` sees each entry once it is applied. An error is an entry or a
-    /// snapshot that cannot be read: the member must end.
-    pub fn take(
+    /// Does the work, or keeps it until an installation has ended. `now` is the time of day, and
+    /// `observe` sees each entry once it is applied.
+    pub fn apply(
         &mut self,
-        told: StoreWork<W>,
+        work: StoreWork<W>,
         now: Time,
-        applied: impl FnMut(&Entry, &Done),
-    ) -> std::result::Result<Vec<Deed<W>>, String> {
-        match self.hold(told) {
-            Some(StoreWork::Apply(apply)) => self.apply(apply, now, applied),
-            Some(StoreWork::Install(snapshot)) => self.install(&snapshot),
-            Some(StoreWork::Send(message)) => Ok(vec![self.send(message)]),
-            None => Ok(Vec::new()),
+        observe: impl FnMut(&Entry, &AppliedEntry),
+    ) -> std::result::Result<Vec<StoreEffect<W>>, ApplyError> {
+        if let Some(installing) = &mut self.installing {
+            installing.waiting.push(work);
+            return Ok(Vec::new());
+        }
+        match work {
+            StoreWork::Apply(batch) => self.apply_batch(batch, now, observe),
+            StoreWork::Install(snapshot) => Ok(vec![self.install(&snapshot)?]),
+            StoreWork::Send(message) => Ok(vec![self.send(message)]),
         }
     }
 
-    fn apply(
+    fn apply_batch(
         &mut self,
-        Apply { waiters, entries, standing }: Apply<W>,
+        CommittedBatch { waiters, entries, standing: status }: CommittedBatch<W>,
         now: Time,
-        mut applied: impl FnMut(&Entry, &Done),
-    ) -> std::result::Result<Vec<Deed<W>>, String> {
+        mut observe: impl FnMut(&Entry, &AppliedEntry),
+    ) -> std::result::Result<Vec<StoreEffect<W>>, ApplyError> {
         self.waiters.extend(waiters);
         let was_compacting = self.state.machine.compaction_pending().is_some();
         let mut batch = Batch {
-            standing,
-            deeds: Vec::with_capacity(3),
+            status,
+            effects: Vec::with_capacity(3),
             leases: Vec::new(),
             events: Vec::new(),
-            answers: Vec::with_capacity(self.waiters.len().min(entries.len())),
+            responses: Vec::with_capacity(self.waiters.len().min(entries.len())),
             changes: Vec::new(),
         };
         let has_others = self.state.cluster.members().iter().nth(1).is_some();
         for entry in &entries {
             // The database of an etcd's snapshot may be ahead of its message.
             let is_new = entry.index > self.state.machine.position().0;
-            let done = self.state.apply_despite_damage(entry, now);
-            let mut done = done.map_err(|error| format!("entry {}: {error}", entry.index))?;
+            let mut applied = self.state.apply_entry(entry, now)?;
             self.applied = (entry.index, entry.term);
-            if let Some(reason) = self.check_store_ahead(entry, done.id) {
-                batch.deeds.push(Deed::Diverged(reason.clone()));
-                self.state.machine.give_up(BackendError(reason));
-            }
-            if let Some(damage) = self.state.machine.damage().cloned() {
-                batch.deeds.extend(self.give_up(damage));
-                done.forget_outcome();
+            let diverged = self.check_store_ahead(entry, applied.id);
+            if let Some(loss) =
+                diverged.or_else(|| Some(self.state.machine.damage()?.clone().into()))
+            {
+                batch
+                    .effects
+                    .extend(self.lose_store(&loss).then_some(StoreEffect::StoreLost(loss)));
+                if let EntryContent::V3(_) = applied.content {
+                    // The other members have applied it, so its outcome is unknown, not an error.
+                    (applied.result, applied.effects) = (Err(Error::Timeout), Vec::new());
+                }
             } else if is_new && has_others {
-                self.mark(entry, &done);
+                self.record_digest(entry, applied.id);
             }
-            applied(entry, &done);
-            self.follow(entry, done, &mut batch);
+            observe(entry, &applied);
+            self.gather(entry, applied, &mut batch);
         }
         let Some(last) = entries.last() else { return Ok(Vec::new()) };
-        // Before the answers, so that a renewal that follows one finds its lease.
-        batch.tell_leases();
-        let Batch { mut deeds, events, answers, changes, .. } = batch;
-        // IMPORTANT: before the answers, so that progress asked for after one covers its write.
+        // Before the responses, so that a renewal that follows one finds its lease.
+        batch.emit_leases();
+        let Batch { mut effects, events, responses, changes, .. } = batch;
+        // IMPORTANT: before the responses, so that a later progress notification covers the write.
         if !events.is_empty() {
-            deeds.push(Deed::Events(events));
+            effects.push(StoreEffect::ToWatchHub(events));
         }
-        deeds.push(Deed::Applied(last.index, last.term));
-        if !answers.is_empty() {
-            deeds.push(Deed::Answers(answers));
+        effects.push(StoreEffect::PublishApplied(last.index, last.term));
+        if !responses.is_empty() {
+            effects.push(StoreEffect::Respond(responses));
         }
         if !changes.is_empty() {
             entry::persist_membership(&mut self.state.machine);
             let own = Ok(PeerChange::Remove(self.own));
             let is_removed = changes.iter().any(|change| change.changed.outcome == own);
-            deeds.extend(is_removed.then_some(Deed::Removed));
-            deeds.push(Deed::Changes(changes));
+            effects.extend(is_removed.then_some(StoreEffect::Leave));
+            effects.push(StoreEffect::ToRaft(changes));
         }
-        // Who compacts already goes on with this.
+        // A compaction that is running takes this one over.
         if !was_compacting && self.state.machine.compaction_pending().is_some() {
-            deeds.push(Deed::Compact);
+            effects.push(StoreEffect::StartCompaction);
         }
-        Ok(deeds)
+        Ok(effects)
     }
 
-    /// Sees to what comes of an entry.
-    fn follow(&mut self, entry: &Entry, done: Done, batch: &mut Batch<W>) {
-        let Done { id, asked, result, effects, members_changed, version_fell: _ } = done;
-        for effect in effects {
-            self.follow_effect(effect, batch);
+    /// Adds the outcome of an entry to its batch.
+    fn gather(&mut self, entry: &Entry, applied: AppliedEntry, batch: &mut Batch<W>) {
+        let AppliedEntry { id, content, result, effects, members_changed, .. } = applied;
+        effects.into_iter().for_each(|effect| self.gather_effect(effect, batch));
+        if let EntryContent::Change(changed) = &content {
+            batch.effects.push(StoreEffect::LogMemberChange(changed.outcome.clone()));
         }
-        if let EntryContent::Change(changed) = &asked {
-            batch.deeds.push(Deed::Changed(changed.outcome.clone()));
-        }
-        let Agreed { machine, cluster } = &self.state;
+        let ReplicatedState { machine, cluster } = &self.state;
         if members_changed {
-            batch.deeds.push(Deed::Members(Box::new(cluster.members().clone())));
+            batch.effects.push(StoreEffect::PublishMembers(Box::new(cluster.members().clone())));
         }
         let waiter = self.waiters.remove(&id);
-        match asked {
+        match content {
             EntryContent::Nothing => {
-                if batch.standing.is_leader && batch.standing.term == entry.term {
-                    batch.tell_leases();
-                    batch.deeds.push(Deed::Promoted(entry.term));
+                if batch.status.is_leader && batch.status.term == entry.term {
+                    batch.emit_leases();
+                    batch.effects.push(StoreEffect::PublishPromotion(entry.term));
                 }
                 return;
             }
@@ -272,37 +217,74 @@ impl<W> Replica<W> {
                 });
             }
             EntryContent::V3(request) if request.downgrade_info_set.is_some() => {
-                batch.deeds.push(Deed::Downgrade(machine.downgrade().map(str::to_owned)));
+                batch
+                    .effects
+                    .push(StoreEffect::PublishDowngrade(machine.downgrade().map(str::to_owned)));
             }
             EntryContent::V2(_) | EntryContent::V3(_) => {}
         }
         if result == Err(Error::NoSpace) && !machine.no_space() {
-            self.refused.extend(waiter);
-            if !std::mem::replace(&mut self.raising, true) {
-                batch.deeds.push(Deed::RaiseNoSpace);
+            self.over_quota.extend(waiter);
+            if !std::mem::replace(&mut self.is_alarm_proposed, true) {
+                batch.effects.push(StoreEffect::RaiseNoSpace);
             }
         } else if let Some(waiter) = waiter {
-            batch.answers.push((waiter, result));
+            batch.responses.push((waiter, result));
         }
     }
 
-    fn follow_effect(&mut self, effect: Effect, batch: &mut Batch<W>) {
+    fn gather_effect(&mut self, effect: Effect, batch: &mut Batch<W>) {
         match effect {
             Effect::Events { revision, events } => batch.events.push((revision, events)),
             Effect::Lease(change) => batch.leases.push(change),
             Effect::AlarmsChanged => {
-                batch.deeds.push(Deed::Alarms(self.state.machine.alarms()));
+                batch.effects.push(StoreEffect::PublishAlarms(self.state.machine.alarms()));
                 if self.state.machine.no_space() {
-                    self.raising = false;
-                    let refused = self.refused.drain(..);
-                    batch.answers.extend(refused.map(|waiter| (waiter, Err(Error::NoSpace))));
+                    self.is_alarm_proposed = false;
+                    let over_quota = self.over_quota.drain(..);
+                    batch.responses.extend(over_quota.map(|waiter| (waiter, Err(Error::NoSpace))));
                 }
             }
-            Effect::Tokens(change) => batch.deeds.push(Deed::Tokens(change)),
-            Effect::AuthChanged => batch.deeds.push(Deed::AuthChanged),
+            Effect::Tokens(change) => batch.effects.push(StoreEffect::ToAuthActor(change)),
+            Effect::AuthChanged => batch.effects.push(StoreEffect::PublishAuthChange),
         }
     }
 }
 
+/// The replica's part of [`crate::consistency::digests`].
+impl<W> Replica<W> {
+    pub fn digest_check(&self) -> &DigestCheck {
+        &self.digest_check
+    }
+
+    /// The entries whose digests to request from each voter.
+    pub fn digest_requests(&mut self) -> Vec<(MemberId, Range<u64>)> {
+        let voters = self.state.cluster.members().conf_state().voters;
+        self.digest_check.requests(&self.digest_log, &voters)
+    }
+
+    /// Responds to a peer's request.
+    pub fn digests(&self, entries: Range<u64>) -> DigestResponse {
+        let range = self.has_store.then(|| self.digest_log.range(entries));
+        range.map_or(DigestResponse::NoStore, DigestResponse::Marks)
+    }
+
+    pub fn compare_digests(&mut self, from: MemberId, response: &DigestResponse) -> Vec<Finding> {
+        self.digest_check.on_response(&self.digest_log, from, response)
+    }
+
+    fn record_digest(&mut self, entry: &Entry, request_id: u64) {
+        let identity = xxh3_64_with_seed(&request_id.to_be_bytes(), entry.term) as u32;
+        // The first entry of a term, or of a cluster, is the same in every log.
+        let digest = if request_id == 0 { 0 } else { self.state.machine.digest() };
+        self.digest_log.push(entry.index, EntryDigest { entry: identity, digest });
+    }
+
+    fn reset_digests(&mut self) {
+        self.digest_log = DigestLog::after(self.applied.0);
+        self.digest_check = DigestCheck::new(self.own);
+    }
+}
+
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

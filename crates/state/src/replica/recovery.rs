@@ -3,9 +3,9 @@
 //!
 //! There are two positions, and must stay two. Members and v2 tree are in no engine: they begin at
 //! the snapshot file and take part in every committed entry behind it. The store takes those that
-//! its engine lacks ([`Agreed::apply`]).
+//! its engine lacks ([`ReplicatedState::apply_entry`]).
 
-use super::{Agreed, Done, EntryContent};
+use super::entry::{AppliedEntry, ApplyError, EntryContent, ReplicatedState};
 use bytes::Bytes;
 use rusd_cluster::v2::Time;
 use rusd_mvcc::backend::{BackendError, Bucket};
@@ -114,29 +114,37 @@ impl Recovery {
     }
 
     /// Applies an entry; `now` is the time of day. An error ends the start.
-    pub fn feed(&mut self, state: &mut Agreed, entry: &Entry, now: Time) -> Result<Done, String> {
+    pub fn replay(
+        &mut self,
+        state: &mut ReplicatedState,
+        entry: &Entry,
+        now: Time,
+    ) -> Result<AppliedEntry, ApplyError> {
         let is_new = entry.index > state.machine.position().0;
-        let done = state.apply(entry, now).map_err(|e| format!("entry {}: {e}", entry.index))?;
-        self.has_new_change |= is_new && matches!(done.asked, EntryContent::Change(_));
-        match &done.asked {
+        let applied = state.apply_entry(entry, now)?;
+        if let Some(error) = state.machine.damage() {
+            return Err(ApplyError::Corruption(entry.index, error.clone()));
+        }
+        self.has_new_change |= is_new && matches!(applied.content, EntryContent::Change(_));
+        match &applied.content {
             EntryContent::V2(_) => self.newest_v2 = entry.index,
             EntryContent::Change(changed) if changed.depends_on_max_learners() => {
                 self.newest_limited_change = entry.index;
             }
             _ => {}
         }
-        if done.version_fell {
+        if applied.version_fell {
             self.version_fell_at = entry.index;
         }
-        let left = state.rows_of_members(&done.asked);
+        let left = state.rows_of_members(&applied.content);
         self.rows.extend(left.into_iter().map(|(bucket, key, value)| ((bucket, key), value)));
         self.fed = entry.index;
-        Ok(done)
+        Ok(applied)
     }
 
     /// Writes the rows of membership that the engine lacks, made by an etcd or an earlier version,
     /// say. How many. A store that is ahead of the entries fed keeps its rows.
-    pub fn mend(&mut self, state: &mut Agreed) -> Result<usize, BackendError> {
+    pub fn mend(&mut self, state: &mut ReplicatedState) -> Result<usize, BackendError> {
         if state.machine.position().0 > self.fed {
             return Ok(0);
         }
@@ -156,7 +164,7 @@ impl Recovery {
 
     /// What consensus begins with. A member that is behind by more than `catchup` entries gets a
     /// snapshot.
-    pub fn finish(self, state: &Agreed, catchup: u64) -> LogStart {
+    pub fn finish(self, state: &ReplicatedState, catchup: u64) -> LogStart {
         let hard_state = self.hard_state();
         let Recovery { log, snapshot, .. } = self;
         // The state of a restored cluster is in no entry. No other snapshot is of term 1: the empty
@@ -199,9 +207,9 @@ mod tests {
         LogSummary { hard_state, first_index, last_index, term_runs, ..LogSummary::default() }
     }
 
-    fn state() -> Agreed {
+    fn state() -> ReplicatedState {
         let machine = Machine::open(Arc::new(MemBackend::default()), Options::default()).unwrap();
-        Agreed { machine, cluster: Cluster::default() }
+        ReplicatedState { machine, cluster: Cluster::default() }
     }
 
     #[test]

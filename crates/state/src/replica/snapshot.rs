@@ -1,14 +1,16 @@
-//! Snapshots: where one of this state is taken, and the state that a leader sent in the place of
-//! this one, with readers, watchers and tokens going on.
+//! Takes snapshots of the replica, and replaces its state by a leader's. Readers, watchers and
+//! tokens outlast that.
 
-use super::{Agreed, Deed, Replica};
+use super::Replica;
+use super::effect::StoreEffect;
+use super::entry::{ApplyError, ReplicatedState};
 use crate::apply::{Machine, TokenChange};
 use rusd_cluster::state::Cluster;
 use rusd_cluster::v2::Image;
 use rusd_pb::raftpb::{ConfState, Message, Snapshot, SnapshotMetadata};
-use rusd_raft::node::StoreWork;
+use rusd_raft::effect::StoreWork;
 
-/// The state after an entry, but for the rows, of which the engine has a view.
+/// The state after an entry, except for the store, which is read from the engine.
 #[derive(Debug)]
 pub struct Point {
     pub index: u64,
@@ -17,47 +19,39 @@ pub struct Point {
     pub tree: Image,
 }
 
-/// A machine on its way, and what waits for it, in order.
+/// A store that is being opened, and the work that waits for it.
 pub(super) struct Installing<W> {
     pub index: u64,
     pub term: u64,
-    /// Of a leader's snapshot; `None` where the store alone is exchanged.
+    /// That of a leader's snapshot; `None` in a repair.
     pub cluster: Option<Cluster>,
-    pub held: Vec<StoreWork<W>>,
+    pub waiting: Vec<StoreWork<W>>,
 }
 
 impl<W> Replica<W> {
-    /// Whether a leader's snapshot is on its way into the machine.
+    /// Whether a leader's snapshot, or the copy of a repair, is being opened.
     pub fn is_installing(&self) -> bool {
         self.installing.is_some()
     }
 
-    /// Keeps what has to wait for a machine that is on its way.
-    pub(super) fn hold(&mut self, told: StoreWork<W>) -> Option<StoreWork<W>> {
-        match &mut self.installing {
-            Some(installing) => {
-                installing.held.push(told);
-                None
-            }
-            None => Some(told),
-        }
-    }
-
-    pub(super) fn install(&mut self, snapshot: &Snapshot) -> Result<Vec<Deed<W>>, String> {
+    pub(super) fn install(&mut self, snapshot: &Snapshot) -> Result<StoreEffect<W>, ApplyError> {
         let metadata = snapshot.get_metadata();
         let (index, term) = (metadata.index, metadata.term);
         let cluster = Cluster::from_snapshot(&snapshot.data, metadata.get_conf_state())
-            .map_err(|error| format!("the snapshot at index {index}: {error}"))?;
+            .map_err(|error| ApplyError::BadSnapshot(index, error.to_string()))?;
         self.installing =
-            Some(Installing { index, term, cluster: Some(cluster), held: Vec::new() });
-        Ok(vec![Deed::Open { index, term }])
+            Some(Installing { index, term, cluster: Some(cluster), waiting: Vec::new() });
+        Ok(StoreEffect::OpenSnapshot { index, term })
     }
 
-    /// The machine that [`Deed::Open`] asked for is there. What to do, the machine before, which
-    /// may take a while to drop, and what has waited: to be told again, one after another.
-    pub fn installed(&mut self, machine: Machine) -> (Vec<Deed<W>>, Machine, Vec<StoreWork<W>>) {
-        let Some(Installing { index, term, cluster, held }) = self.installing.take() else {
-            unreachable!("a machine is made when it is asked for");
+    /// Ends an installation. Returns the effects; the old store, which may be slow to drop; and the
+    /// work that has waited, to be passed to [`Replica::apply`] again.
+    pub fn replace_store(
+        &mut self,
+        machine: Machine,
+    ) -> (Vec<StoreEffect<W>>, Machine, Vec<StoreWork<W>>) {
+        let Some(Installing { index, term, cluster, waiting }) = self.installing.take() else {
+            unreachable!("a store is opened only during an installation");
         };
         let auth_before = self.state.machine.auth_reader().revision();
         let before = self.state.machine.replace(machine);
@@ -66,8 +60,8 @@ impl<W> Replica<W> {
             self.state.cluster = cluster;
         }
         (self.applied, self.store_ahead) = ((index, term), None);
-        self.forget_trail();
-        let Agreed { machine, cluster } = &mut self.state;
+        self.reset_digests();
+        let ReplicatedState { machine, cluster } = &mut self.state;
         machine.skip(index, term);
         machine.flush_position();
         // The database of an etcd's snapshot may be ahead of its message, with newer members.
@@ -77,25 +71,28 @@ impl<W> Replica<W> {
         {
             tracing::info!(rows, "wrote membership rows that the leader's database lacked");
         }
-        let mut deeds = vec![
-            Deed::Members(Box::new(cluster.members().clone())),
-            Deed::Alarms(machine.alarms()),
-            Deed::Downgrade(machine.downgrade().map(str::to_owned)),
+        let mut effects = vec![
+            StoreEffect::PublishMembers(Box::new(cluster.members().clone())),
+            StoreEffect::PublishAlarms(machine.alarms()),
+            StoreEffect::PublishDowngrade(machine.downgrade().map(str::to_owned)),
         ];
         if machine.auth_reader().revision() != auth_before {
-            // Nobody knows whose were made void meanwhile.
-            deeds.push(Deed::Tokens(TokenChange::AllForgotten));
+            // The skipped entries may have invalidated any token.
+            effects.push(StoreEffect::ToAuthActor(TokenChange::AllForgotten));
         }
-        deeds.extend([Deed::AuthChanged, Deed::Restored, Deed::Applied(index, term)]);
-        deeds.extend(is_snapshot.then_some(Deed::Installed(index)));
+        effects.extend([
+            StoreEffect::PublishAuthChange,
+            StoreEffect::StoreReplaced,
+            StoreEffect::PublishApplied(index, term),
+        ]);
+        effects.extend(is_snapshot.then_some(StoreEffect::SnapshotInstalled(index)));
         if !std::mem::replace(&mut self.has_store, true) {
-            deeds.push(Deed::Healed);
+            effects.push(StoreEffect::StoreRepaired);
         }
-        (deeds, before, held)
+        (effects, before, waiting)
     }
 
-    /// Where the state is now, once the engine has been told of it: a view of the engine from now
-    /// on has no less.
+    /// The current state. A view of the engine that is taken afterwards has all its entries.
     pub fn point(&mut self) -> Point {
         self.state.machine.flush_position();
         let (index, term) = self.applied;
@@ -104,11 +101,11 @@ impl<W> Replica<W> {
         Point { index, term, conf_state, tree: cluster.tree().image() }
     }
 
-    /// As of now, which is no earlier than what raft asked for.
-    pub(super) fn send(&mut self, mut message: Box<Message>) -> Deed<W> {
+    /// Sends the current state, which is at least as new as Raft has asked for.
+    pub(super) fn send(&mut self, mut message: Box<Message>) -> StoreEffect<W> {
         let Point { index, term, conf_state, tree } = self.point();
         let metadata = Some(SnapshotMetadata { conf_state: Some(conf_state), index, term });
         message.snapshot = Some(Snapshot { metadata, ..Snapshot::default() });
-        Deed::Send(message, tree)
+        StoreEffect::SendSnapshot(message, tree)
     }
 }

@@ -5,10 +5,8 @@
 //! right only if these are the entries that it once applied, so each is checked on its way.
 
 use super::Replica;
+use super::loss::{LossCause, OTHER_HISTORY, StoreLoss};
 use rusd_pb::raftpb::Entry;
-
-/// Part of the reason for which such a store is given up. It may have writes that no other has.
-pub const OTHER_HISTORY: &str = "that are not the cluster's";
 
 /// The last entry that such a store has applied.
 #[derive(Clone, Copy, Debug)]
@@ -41,18 +39,19 @@ impl<W> Replica<W> {
 
     /// Returns why the store is of another history than the log, if this entry shows that. `id` is
     /// the entry's request ID.
-    pub(super) fn check_store_ahead(&mut self, entry: &Entry, id: u64) -> Option<String> {
+    pub(super) fn check_store_ahead(&mut self, entry: &Entry, id: u64) -> Option<StoreLoss> {
         let ahead = self.store_ahead?;
         let diverges = ahead.contradicts(entry, self.waiters.contains_key(&id));
         if diverges || entry.index >= ahead.index {
             self.store_ahead = None;
         }
-        (diverges && self.has_store).then(|| {
-            format!(
+        (diverges && self.has_store).then(|| StoreLoss {
+            cause: LossCause::OtherHistory,
+            reason: format!(
                 "the database has applied entries up to {} (term {}) {OTHER_HISTORY}, whose \
                  entry {} (term {}) is another",
                 ahead.index, ahead.term, entry.index, entry.term
-            )
+            ),
         })
     }
 }

@@ -1,49 +1,39 @@
-//! A store that is wrong or damaged, and another member's in its place. In between, members and v2
-//! tree go on taking entries, so that the member votes as before. The store that comes is of an
-//! entry that was applied here, and takes those behind it from this member's own log.
+//! The replica's part of a repair. Without a store, the members and the v2 tree still apply
+//! entries, so that the member votes as before. The copy then catches up from the member's WAL.
 
-use super::consistency_check::{Agreement, Finding, Heard};
-use super::digest_log::{Mark, Trail};
-use super::entry::is_attributes;
+use super::Replica;
+use super::entry::{ApplyError, is_attributes, persist_membership};
+use super::loss::StoreLoss;
 use super::snapshot::Installing;
-use super::{Deed, Done, EntryContent, Replica};
 use crate::apply::{Machine, Payload, payload};
-use rusd_base::error::Error;
-use rusd_base::ids::MemberId;
 use rusd_cluster::members::Members;
 use rusd_mvcc::backend::BackendError;
 use rusd_pb::raftpb::Entry;
 use rusd_raft::driver::Change;
-use rusd_raft::node::StoreWork;
+use rusd_raft::effect::StoreWork;
 use std::ops::Range;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// What another member's store lacks to take the place of this one's.
+/// What a copy lacks before it can replace this member's store.
 #[derive(Clone, Debug)]
 pub struct CatchUp {
-    /// The entries to feed it.
+    /// The entries to replay.
     pub entries: Range<u64>,
     /// The members after them.
     members: Members,
 }
 
 impl CatchUp {
-    /// Writes the rows of membership, before any entry is fed: a restart in between takes the
+    /// Writes the rows of membership, before any entry is replayed: a restart in between takes the
     /// outcomes of membership changes from them.
     pub fn begin(&self, machine: &mut Machine) -> Result<(), BackendError> {
         machine.mend_members(&self.members).map(drop)
     }
 
-    /// Applies the next entry to the store alone. An error is an entry that cannot be read, or
-    /// damage.
-    pub fn feed(machine: &mut Machine, entry: &Entry) -> Result<(), String> {
-        let (index, term) = (entry.index, entry.term);
-        let is_change = Change::of(entry).is_some();
-        let asked = match is_change {
-            true => Payload::Empty,
-            false => payload(entry).map_err(|error| format!("entry {index}: {error}"))?,
-        };
-        match asked {
+    /// Applies the next entry to the copy alone.
+    pub fn replay(machine: &mut Machine, entry: &Entry) -> Result<(), ApplyError> {
+        let (index, term, is_change) = (entry.index, entry.term, Change::of(entry).is_some());
+        let content = if is_change { Ok(Payload::Empty) } else { payload(entry) };
+        match content.map_err(|error| ApplyError::BadEntry(index, error))? {
             Payload::V3(request) if !is_attributes(&request) => {
                 drop(machine.apply(index, term, &request))
             }
@@ -51,88 +41,43 @@ impl CatchUp {
             Payload::V3(_) | Payload::V2(_) | Payload::Empty => machine.skip(index, term),
         }
         if is_change {
-            super::entry::persist_membership(machine);
+            persist_membership(machine);
         }
-        machine.damage().map_or(Ok(()), |damage| Err(damage.to_string()))
+        machine.damage().map_or(Ok(()), |error| Err(ApplyError::CorruptCopy(error.clone())))
     }
 }
 
 impl<W> Replica<W> {
-    /// False from [`Deed::GaveUp`] to [`Deed::Healed`].
+    /// False from the loss of the store until it is replaced.
     pub fn has_store(&self) -> bool {
         self.has_store
     }
 
-    pub fn agreement(&self) -> &Agreement {
-        &self.agreement
-    }
-
-    /// See [`Agreement::questions`].
-    pub fn questions(&mut self) -> Vec<(MemberId, Range<u64>)> {
-        let voters = self.state.cluster.members().conf_state().voters;
-        self.agreement.questions(&self.trail, &voters)
-    }
-
-    /// The answer to another member's question.
-    pub fn answer(&self, wanted: Range<u64>) -> Heard {
-        if self.has_store { Heard::Marks(self.trail.stretch(wanted)) } else { Heard::NoStore }
-    }
-
-    /// See [`Agreement::hear`].
-    pub fn hear(&mut self, from: MemberId, heard: &Heard) -> Vec<Finding> {
-        self.agreement.hear(&self.trail, from, heard)
-    }
-
-    /// The store takes no more entries. Nothing if it was given up before, or is about to be
-    /// replaced in any case.
-    pub fn give_up(&mut self, reason: BackendError) -> Option<Deed<W>> {
+    /// Stops applying entries to the store. False if it is lost already, or being replaced.
+    pub fn lose_store(&mut self, loss: &StoreLoss) -> bool {
         if !self.has_store || self.is_installing() {
-            return None;
+            return false;
         }
         self.has_store = false;
-        self.state.machine.give_up(reason.clone());
-        self.forget_trail();
-        Some(Deed::GaveUp(reason.0))
+        self.state.machine.give_up(BackendError(loss.reason.clone()));
+        self.reset_digests();
+        true
     }
 
-    /// Another member's store is there, as of the entry at `index`. `None` if it cannot be taken
-    /// now. Otherwise entries wait for [`Replica::installed`] or [`Replica::not_exchanged`].
-    pub fn exchange(&mut self, index: u64) -> Option<CatchUp> {
+    /// Begins to install a copy whose newest entry is at `index`; `None` if that has to wait.
+    /// Work then waits for [`Replica::replace_store`] or [`Replica::cancel_install`].
+    pub fn begin_install(&mut self, index: u64) -> Option<CatchUp> {
         let (applied, term) = self.applied;
         if self.has_store || self.is_installing() || index > applied {
             return None;
         }
-        self.installing =
-            Some(Installing { index: applied, term, cluster: None, held: Vec::new() });
+        self.installing = Some(Installing { index: applied, term, cluster: None, waiting: vec![] });
         let members = self.state.cluster.members().clone();
         Some(CatchUp { entries: index + 1..applied + 1, members })
     }
 
-    /// No machine could be made of it. What has waited, to be told again.
-    pub fn not_exchanged(&mut self) -> Vec<StoreWork<W>> {
-        self.installing.take().map(|installing| installing.held).unwrap_or_default()
-    }
-
-    pub(super) fn forget_trail(&mut self) {
-        (self.trail, self.agreement) = (Trail::behind(self.applied.0), Agreement::new(self.own));
-    }
-
-    /// Notes what the store has made of an entry that it did not have before.
-    pub(super) fn mark(&mut self, entry: &Entry, done: &Done) {
-        let which = xxh3_64_with_seed(&done.id.to_be_bytes(), entry.term) as u32;
-        // What begins a term, or a cluster, is the same entry in every log.
-        let digest = if done.id == 0 { 0 } else { self.state.machine.digest() };
-        self.trail.push(entry.index, Mark { entry: which, digest });
-    }
-}
-
-impl Done {
-    /// The store has not taken the entry. Other members' have, so its proposer must not be told
-    /// that it was refused.
-    pub(super) fn forget_outcome(&mut self) {
-        if let EntryContent::V3(_) = self.asked {
-            self.result = Err(Error::Timeout);
-            self.effects.clear();
-        }
+    /// Returns the work that has waited, to be passed to [`Replica::apply`] again.
+    pub fn cancel_install(&mut self) -> Vec<StoreWork<W>> {
+        self.installing.take().map(|installing| installing.waiting).unwrap_or_default()
     }
 }

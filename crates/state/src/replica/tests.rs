@@ -1,4 +1,4 @@
-//! What a replica says there is to do, and in which order.
+//! The replica's effects, and their order.
 
 use super::*;
 use crate::apply::{Machine, Options};
@@ -8,20 +8,24 @@ use rusd_cluster::members::{Member, add_change, remove_change};
 use rusd_cluster::state::Cluster;
 use rusd_mvcc::CompactProgress;
 use rusd_mvcc::backend::{Backend as _, Batch, Bucket, MemBackend, RowReader as _};
+use rusd_pb::etcdserverpb as rpc;
 use rusd_pb::membershippb::{Attributes, ClusterMemberAttrSetRequest};
-use rusd_pb::raftpb::{EntryType, Snapshot, SnapshotMetadata};
+use rusd_pb::raftpb::{EntryType, Message, Snapshot, SnapshotMetadata};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 const OWN: MemberId = MemberId(7);
 
-fn machine(quota_bytes: i64) -> Machine {
+pub(crate) fn machine(quota_bytes: i64) -> Machine {
     let options = Options { quota_bytes, ..Options::default() };
     Machine::open(Arc::new(MemBackend::default()), options).unwrap()
 }
 
-fn replica(quota_bytes: i64) -> Replica<u64> {
-    Replica::new(OWN, Agreed { machine: machine(quota_bytes), cluster: Cluster::default() })
+pub(crate) fn replica(quota_bytes: i64) -> Replica<u64> {
+    Replica::new(
+        OWN,
+        ReplicatedState { machine: machine(quota_bytes), cluster: Cluster::default() },
+    )
 }
 
 fn entry(index: u64, request: rpc::InternalRaftRequest) -> Entry {
@@ -30,7 +34,7 @@ fn entry(index: u64, request: rpc::InternalRaftRequest) -> Entry {
     Entry { index, term: 2, data, ..Entry::default() }
 }
 
-fn put(index: u64, lease: i64) -> Entry {
+pub(crate) fn put(index: u64, lease: i64) -> Entry {
     let put = rpc::PutRequest { key: "k".into(), value: "v".into(), lease, ..Default::default() };
     entry(index, rpc::InternalRaftRequest { put: Some(put), ..Default::default() })
 }
@@ -45,53 +49,52 @@ fn change(index: u64, change: &rusd_pb::raftpb::ConfChange) -> Entry {
     Entry { index, term: 2, entry_type, data: change.encode_to_vec().into(), ..Entry::default() }
 }
 
-fn told(waiters: &[u64], entries: Vec<Entry>) -> StoreWork<u64> {
-    let standing = Standing { term: 2, is_leader: true, ..Standing::default() };
-    StoreWork::Apply(Apply {
+pub(crate) fn told(waiters: &[u64], entries: Vec<Entry>) -> StoreWork<u64> {
+    let standing = NodeStatus { term: 2, is_leader: true, ..NodeStatus::default() };
+    StoreWork::Apply(CommittedBatch {
         waiters: waiters.iter().map(|id| (*id, *id)).collect(),
         entries,
         standing,
     })
 }
 
-fn names(deeds: &[Deed<u64>]) -> String {
-    let name = |deed: &Deed<u64>| match deed {
-        Deed::Changed(outcome) => format!("changed {}", outcome.is_ok()),
-        Deed::Members(members) => format!("members {}", members.iter().count()),
-        Deed::Alarms(alarms) => format!("alarms {}", alarms.len()),
-        Deed::RaiseNoSpace => "raise".to_owned(),
-        Deed::Leases(changes) => format!("leases {}", changes.len()),
-        Deed::Promoted(term) => format!("promoted {term}"),
-        Deed::Events(events) => format!("events {}", events.len()),
-        Deed::Applied(index, _) => format!("applied {index}"),
-        Deed::Answers(answers) => {
+fn names(effects: &[StoreEffect<u64>]) -> String {
+    let name = |effect: &StoreEffect<u64>| match effect {
+        StoreEffect::LogMemberChange(outcome) => format!("changed {}", outcome.is_ok()),
+        StoreEffect::PublishMembers(members) => format!("members {}", members.iter().count()),
+        StoreEffect::PublishAlarms(alarms) => format!("alarms {}", alarms.len()),
+        StoreEffect::RaiseNoSpace => "raise".to_owned(),
+        StoreEffect::ToLeaseKeeper(changes) => format!("leases {}", changes.len()),
+        StoreEffect::PublishPromotion(term) => format!("promoted {term}"),
+        StoreEffect::ToWatchHub(events) => format!("events {}", events.len()),
+        StoreEffect::PublishApplied(index, _) => format!("applied {index}"),
+        StoreEffect::Respond(answers) => {
             let answer = |(id, result): &(u64, Result<Reply>)| format!(" {id} {}", result.is_ok());
             format!("answers{}", answers.iter().map(answer).collect::<String>())
         }
-        Deed::Removed => "removed".to_owned(),
-        Deed::Changes(changes) => format!("changes {}", changes.len()),
-        Deed::Compact => "compact".to_owned(),
-        Deed::Open { index, .. } => format!("open {index}"),
-        Deed::GaveUp(_) => "gave up".to_owned(),
-        Deed::Healed => "healed".to_owned(),
-        Deed::Restored => "restored".to_owned(),
-        Deed::Installed(index) => format!("installed {index}"),
-        Deed::Send(message, _) => format!("send {}", message.to),
-        Deed::Downgrade(_) => "downgrade".to_owned(),
-        Deed::Tokens(_) => "tokens".to_owned(),
-        Deed::AuthChanged => "auth".to_owned(),
-        Deed::Diverged(why) => format!("diverged: {why}"),
+        StoreEffect::Leave => "removed".to_owned(),
+        StoreEffect::ToRaft(changes) => format!("changes {}", changes.len()),
+        StoreEffect::StartCompaction => "compact".to_owned(),
+        StoreEffect::OpenSnapshot { index, .. } => format!("open {index}"),
+        StoreEffect::StoreLost(_) => "gave up".to_owned(),
+        StoreEffect::StoreRepaired => "healed".to_owned(),
+        StoreEffect::StoreReplaced => "restored".to_owned(),
+        StoreEffect::SnapshotInstalled(index) => format!("installed {index}"),
+        StoreEffect::SendSnapshot(message, _) => format!("send {}", message.to),
+        StoreEffect::PublishDowngrade(_) => "downgrade".to_owned(),
+        StoreEffect::ToAuthActor(_) => "tokens".to_owned(),
+        StoreEffect::PublishAuthChange => "auth".to_owned(),
     };
-    deeds.iter().map(name).collect::<Vec<_>>().join(", ")
+    effects.iter().map(name).collect::<Vec<_>>().join(", ")
 }
 
 fn take(replica: &mut Replica<u64>, told: StoreWork<u64>) -> String {
-    names(&replica.take(told, Time(0), |_, _| ()).unwrap())
+    names(&replica.apply(told, Time(0), |_, _| ()).unwrap())
 }
 
 #[track_caller]
-fn gives(replica: &mut Replica<u64>, told: StoreWork<u64>, deeds: &str) {
-    assert_eq!(take(replica, told), deeds);
+fn gives(replica: &mut Replica<u64>, told: StoreWork<u64>, effects: &str) {
+    assert_eq!(take(replica, told), effects);
 }
 
 #[test]
@@ -109,7 +112,7 @@ fn an_answer_comes_after_all_that_led_to_it() {
 fn a_row_that_cannot_be_read_costs_the_store() {
     let backend = Arc::new(MemBackend::default());
     let machine = Machine::open(backend.clone(), Options::default()).unwrap();
-    let mut replica = Replica::new(OWN, Agreed { machine, cluster: Cluster::default() });
+    let mut replica = Replica::new(OWN, ReplicatedState { machine, cluster: Cluster::default() });
     gives(&mut replica, told(&[], vec![put(1, 0)]), "events 1, applied 1");
     let mut rows = Vec::new();
     let mut visit = |key: &[u8], _: &Bytes| {
@@ -156,7 +159,7 @@ fn row_of(backend: &MemBackend, id: &str) -> Option<String> {
 #[test]
 fn what_a_newer_member_says_about_itself_is_written_down() {
     let (machine, backend) = stale();
-    let mut replica = Replica::new(OWN, Agreed { machine, cluster: Cluster::default() });
+    let mut replica = Replica::new(OWN, ReplicatedState { machine, cluster: Cluster::default() });
     let peer_urls = vec!["http://h:7".to_owned()];
     let add = add_change(&Member { id: 7, peer_urls, ..Member::default() });
     take(&mut replica, told(&[], vec![change(1, &add)]));
@@ -185,7 +188,7 @@ fn members_of_a_leaders_database_are_made_those_of_its_tree() {
     let mut replica = replica(0);
     gives(&mut replica, StoreWork::Install(snapshot), "open 5");
     let (machine, backend) = stale();
-    replica.installed(machine);
+    replica.replace_store(machine);
     let row = r#"{"id":7,"peerURLs":["http://h:1"],"name":"a"}"#;
     assert_eq!((row_of(&backend, "7").as_deref(), row_of(&backend, "9")), (Some(row), None));
 }
@@ -216,10 +219,10 @@ fn what_follows_a_snapshot_waits_for_its_machine() {
     gives(&mut replica, told(&[6], vec![put(6, 0)]), "");
     gives(&mut replica, StoreWork::Send(Box::new(Message { to: 8, ..Message::default() })), "");
     assert!(replica.is_installing());
-    let (deeds, before, held) = replica.installed(machine(0));
+    let (effects, before, held) = replica.replace_store(machine(0));
     assert_eq!(before.revision(), 2);
     assert_eq!(
-        names(&deeds),
+        names(&effects),
         "members 0, alarms 0, downgrade, auth, restored, applied 5, installed 5"
     );
     let held: Vec<_> = held.into_iter().map(|told| take(&mut replica, told)).collect();
@@ -244,8 +247,8 @@ fn a_look_into_an_older_store_takes_nothing_out() {
 #[test]
 fn an_entry_that_cannot_be_read_is_an_error() {
     let torn = Entry { index: 1, data: "\u{1}\u{1}torn".into(), ..Entry::default() };
-    let error = replica(0).take(told(&[], vec![torn]), Time(0), |_, _| ()).err().unwrap();
-    assert!(error.starts_with("entry 1: "), "{error}");
+    let error = replica(0).apply(told(&[], vec![torn]), Time(0), |_, _| ()).err().unwrap();
+    assert!(matches!(error, ApplyError::BadEntry(1, _)), "{error}");
 }
 
 #[test]
@@ -254,18 +257,19 @@ fn members_go_on_without_a_store_and_the_next_one_catches_up() {
     replica.state.machine.give_up(rusd_mvcc::backend::BackendError("damage".to_owned()));
     let member = Member { id: OWN.0, peer_urls: vec!["http://a:1".into()], ..Member::default() };
     let entries = vec![put(1, 0), change(2, &add_change(&member))];
-    let deeds = replica.take(told(&[1], entries.clone()), Time(0), |_, _| {}).unwrap();
-    assert!(names(&deeds).starts_with("gave up") && names(&deeds).contains("changes 1"));
+    let effects = replica.apply(told(&[1], entries.clone()), Time(0), |_, _| {}).unwrap();
+    assert!(names(&effects).starts_with("gave up") && names(&effects).contains("changes 1"));
     // The put has happened on the others.
+    let timeout = Err(Error::Timeout);
     let is_open =
-        |deed: &Deed<u64>| matches!(deed, Deed::Answers(all) if all[0].1 == Err(Error::Timeout));
-    assert!(deeds.iter().any(is_open));
+        |it: &StoreEffect<u64>| matches!(it, StoreEffect::Respond(all) if all[0].1 == timeout);
+    assert!(effects.iter().any(is_open));
 
-    assert!(replica.exchange(3).is_none());
-    assert_eq!(replica.exchange(0).unwrap().entries, 1..3);
+    assert!(replica.begin_install(3).is_none());
+    assert_eq!(replica.begin_install(0).unwrap().entries, 1..3);
     let mut next = machine(0);
-    entries.iter().for_each(|entry| CatchUp::feed(&mut next, entry).unwrap());
-    assert!(names(&replica.installed(next).0).ends_with("healed"));
+    entries.iter().for_each(|entry| CatchUp::replay(&mut next, entry).unwrap());
+    assert!(names(&replica.replace_store(next).0).ends_with("healed"));
     let machine = &replica.state.machine;
     assert_eq!((machine.revision(), machine.members().unwrap().len()), (2, 1));
 }
@@ -275,7 +279,7 @@ fn flags_about_leases_and_quota_make_no_difference_between_members() {
     let digests = |options| {
         let mut machine = Machine::open(Arc::new(MemBackend::default()), options).unwrap();
         [grant(1, 5), put(2, 5)].map(|entry| {
-            CatchUp::feed(&mut machine, &entry).unwrap();
+            CatchUp::replay(&mut machine, &entry).unwrap();
             machine.digest()
         })
     };

@@ -16,7 +16,7 @@ use rusd_obs::log::known;
 use rusd_obs::metrics::metrics;
 use rusd_pb::raftpb::HardState;
 use rusd_state::apply::{Machine, Options};
-use rusd_state::replica::Agreed;
+use rusd_state::replica::ReplicatedState;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -134,7 +134,12 @@ pub fn open_stand_in(
 
 /// Has the WAL of an only voter begin after its database, as if a leader had sent that with a
 /// snapshot. Otherwise the store would skip new entries in the place of the missing ones.
-pub fn restart_wal(mut wal: Wal, facts: &Facts, plan: &Plan, state: &Agreed) -> Result<()> {
+pub fn restart_wal(
+    mut wal: Wal,
+    facts: &Facts,
+    plan: &Plan,
+    state: &ReplicatedState,
+) -> Result<()> {
     let (before, mut cluster) = (facts.log.hard_state, state.cluster.clone());
     for learner in state.machine.members().unwrap_or_default().values() {
         // Rejected for all but those that the missing entries have added.

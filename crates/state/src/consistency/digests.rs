@@ -1,36 +1,38 @@
-//! Whether this member's store is right: its trail held against those of the voters. Each member
-//! judges itself only. At the first entry that differs all voters are asked about that one, and
-//! what most of those of this version say is right, if they are at least two.
+//! Compares this member's digests with the voters'. Each member decides only about itself.
+//!
+//! The first entry that differs opens a dispute, in which all voters are polled about that entry.
+//! The digest of a majority of those with this version is right, if they are at least two.
 
-use super::digest_log::{Mark, Stretch, Trail};
+use super::digest_log::{DigestLog, DigestRange, EntryDigest};
 use rusd_base::ids::MemberId;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-/// How often [`Agreement::questions`] is to be asked.
+/// The time between two calls of [`DigestCheck::requests`].
 pub const ROUND: Duration = Duration::from_millis(200);
 /// Rounds for which a member of another version is left alone: ten seconds.
 const FOREIGN_ROUNDS: u32 = 50;
 
-/// A member's answer.
+/// A voter's response to a request for digests.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Heard {
-    Marks(Stretch),
-    /// It has given up its store.
+pub enum DigestResponse {
+    /// Those that it has. The peer protocol calls them marks.
+    Marks(DigestRange),
+    /// It has lost its store.
     NoStore,
     /// It is an etcd, or of another version.
     Foreign,
 }
 
-/// What follows from answers, about the entry at an index.
+/// A conclusion about the entry at an index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// It is the first that has done something else on this other member.
+    /// It is the first with another digest on this other member.
     Differs(u64, MemberId),
     /// This member is wrong, and these are right.
     Outvoted(u64, Vec<MemberId>),
-    /// All have answered, and there is no majority.
+    /// All have responded, and there is no majority.
     NobodyRight(u64),
 }
 
@@ -46,7 +48,7 @@ enum Vote {
 #[derive(Debug)]
 struct Dispute {
     index: u64,
-    own: Mark,
+    own: EntryDigest,
     votes: BTreeMap<MemberId, Vote>,
 }
 
@@ -60,20 +62,20 @@ struct Peer {
 
 /// See the module.
 #[derive(Debug)]
-pub struct Agreement {
+pub struct DigestCheck {
     own: MemberId,
     voters: BTreeMap<MemberId, Peer>,
     dispute: Option<Dispute>,
     agreed: u64,
 }
 
-impl Agreement {
+impl DigestCheck {
     /// Nothing is compared yet.
-    pub fn new(own: MemberId) -> Agreement {
-        Agreement { own, voters: BTreeMap::new(), dispute: None, agreed: 0 }
+    pub fn new(own: MemberId) -> DigestCheck {
+        DigestCheck { own, voters: BTreeMap::new(), dispute: None, agreed: 0 }
     }
 
-    /// Index of the newest entry that is known to have done the same on another member; 0: none.
+    /// Index of the newest entry that has the same digest on another member; 0: none.
     pub fn agreed(&self) -> u64 {
         self.agreed
     }
@@ -83,16 +85,16 @@ impl Agreement {
         self.dispute.as_ref().map(|dispute| dispute.index)
     }
 
-    /// Whom to ask about which entries in this round: nobody while nothing is applied. Questions
-    /// and answers may be lost, late or doubled.
-    pub fn questions(&mut self, trail: &Trail, voters: &[u64]) -> Vec<(MemberId, Range<u64>)> {
+    /// The digests to request from each voter in this round: none while nothing is applied.
+    /// Requests and responses may be lost, late or duplicated.
+    pub fn requests(&mut self, log: &DigestLog, voters: &[u64]) -> Vec<(MemberId, Range<u64>)> {
         let before = self.voters.len();
         self.voters.retain(|id, _| voters.contains(&id.0));
         if self.voters.len() < before {
             // It may wait for one that has gone. If the difference counts, it is found again.
             self.dispute = None;
         }
-        let (known, mut questions) = (trail.indexes(), Vec::new());
+        let (known, mut requests) = (log.indexes(), Vec::new());
         for id in voters.iter().copied().map(MemberId) {
             let peer = self.voters.entry(id).or_default();
             peer.pause = peer.pause.saturating_sub(1);
@@ -103,36 +105,41 @@ impl Agreement {
                 None => peer.next.max(known.start)..known.end,
             };
             if id != self.own && !wanted.is_empty() {
-                questions.push((id, wanted));
+                requests.push((id, wanted));
             }
         }
-        questions
+        requests
     }
 
-    /// Takes a voter's answer.
-    pub fn hear(&mut self, trail: &Trail, from: MemberId, heard: &Heard) -> Vec<Finding> {
+    /// Handles a voter's response.
+    pub fn on_response(
+        &mut self,
+        log: &DigestLog,
+        from: MemberId,
+        response: &DigestResponse,
+    ) -> Vec<Finding> {
         let Some(peer) = self.voters.get_mut(&from) else { return Vec::new() };
         let mut findings = Vec::new();
-        match heard {
-            Heard::Foreign => peer.pause = FOREIGN_ROUNDS,
-            Heard::Marks(stretch) if self.dispute.is_none() => {
-                findings.extend(self.compare(trail, from, stretch));
+        match response {
+            DigestResponse::Foreign => peer.pause = FOREIGN_ROUNDS,
+            DigestResponse::Marks(range) if self.dispute.is_none() => {
+                findings.extend(self.compare(log, from, range));
             }
-            Heard::Marks(_) | Heard::NoStore => {}
+            DigestResponse::Marks(_) | DigestResponse::NoStore => {}
         }
         if let Some(dispute) = &mut self.dispute {
-            dispute.votes.extend(dispute.vote_in(heard).map(|vote| (from, vote)));
-            findings.extend(self.decide(trail));
+            dispute.votes.extend(dispute.vote_in(response).map(|vote| (from, vote)));
+            findings.extend(self.decide(log));
         }
         findings
     }
 
     /// Opens a dispute at the first difference.
-    fn compare(&mut self, trail: &Trail, from: MemberId, stretch: &Stretch) -> Option<Finding> {
+    fn compare(&mut self, log: &DigestLog, from: MemberId, range: &DigestRange) -> Option<Finding> {
         let is_voter = self.voters.contains_key(&self.own);
         let peer = self.voters.get_mut(&from)?;
-        for (index, theirs) in stretch.iter().filter(|(index, _)| *index >= peer.next) {
-            let Some(own) = trail.get(index).filter(|own| own.entry == theirs.entry) else {
+        for (index, theirs) in range.iter().filter(|(index, _)| *index >= peer.next) {
+            let Some(own) = log.get(index).filter(|own| own.entry == theirs.entry) else {
                 continue;
             };
             if own.digest != theirs.digest {
@@ -143,22 +150,22 @@ impl Agreement {
             }
             self.agreed = self.agreed.max(index);
         }
-        peer.next = peer.next.max(stretch.end().min(trail.indexes().end));
+        peer.next = peer.next.max(range.end().min(log.indexes().end));
         None
     }
 
     /// Ends the dispute if no further vote can change its outcome.
-    fn decide(&mut self, trail: &Trail) -> Option<Finding> {
+    fn decide(&mut self, log: &DigestLog) -> Option<Finding> {
         let dispute = self.dispute.as_ref()?;
-        let counted = self.voters.len() - dispute.who(Vote::Foreign).len();
+        let counted = self.voters.len() - dispute.voters_for(Vote::Foreign).len();
         let needed = (counted / 2 + 1).max(2);
         let mut digests = dispute.votes.values().filter(|vote| matches!(vote, Vote::Digest(_)));
         let own = Vote::Digest(dispute.own.digest);
-        let finding = match digests.find(|vote| dispute.who(**vote).len() >= needed) {
+        let finding = match digests.find(|vote| dispute.voters_for(**vote).len() >= needed) {
             Some(right) if *right == own => None,
-            Some(right) => Some(Finding::Outvoted(dispute.index, dispute.who(*right))),
+            Some(right) => Some(Finding::Outvoted(dispute.index, dispute.voters_for(*right))),
             None if dispute.votes.len() < self.voters.len() => return None,
-            None if dispute.who(Vote::Abstains).is_empty() => {
+            None if dispute.voters_for(Vote::Abstains).is_empty() => {
                 Some(Finding::NobodyRight(dispute.index))
             }
             // A later entry may tell.
@@ -167,7 +174,7 @@ impl Agreement {
         for (id, peer) in &mut self.voters {
             // What has followed from this difference is no other one.
             if dispute.votes.get(id).is_some_and(|vote| *vote != own && *vote != Vote::Abstains) {
-                peer.next = trail.indexes().end;
+                peer.next = log.indexes().end;
             }
         }
         self.dispute = None;
@@ -176,19 +183,21 @@ impl Agreement {
 }
 
 impl Dispute {
-    fn who(&self, vote: Vote) -> Vec<MemberId> {
+    fn voters_for(&self, vote: Vote) -> Vec<MemberId> {
         self.votes.iter().filter(|(_, other)| **other == vote).map(|(id, _)| *id).collect()
     }
 
-    /// `None` if the answer is about other entries.
-    fn vote_in(&self, heard: &Heard) -> Option<Vote> {
-        match heard {
-            Heard::Foreign => Some(Vote::Foreign),
-            Heard::NoStore => Some(Vote::Abstains),
-            Heard::Marks(stretch) if stretch.is_past(self.index) => Some(Vote::Abstains),
-            Heard::Marks(stretch) => {
-                match stretch.iter().find(|(index, _)| *index == self.index)? {
-                    (_, mark) if mark.entry == self.own.entry => Some(Vote::Digest(mark.digest)),
+    /// `None` if the response is about other entries.
+    fn vote_in(&self, response: &DigestResponse) -> Option<Vote> {
+        match response {
+            DigestResponse::Foreign => Some(Vote::Foreign),
+            DigestResponse::NoStore => Some(Vote::Abstains),
+            DigestResponse::Marks(range) if range.is_past(self.index) => Some(Vote::Abstains),
+            DigestResponse::Marks(range) => {
+                match range.iter().find(|(index, _)| *index == self.index)? {
+                    (_, theirs) if theirs.entry == self.own.entry => {
+                        Some(Vote::Digest(theirs.digest))
+                    }
                     _ => Some(Vote::Abstains),
                 }
             }
@@ -202,32 +211,32 @@ mod tests {
 
     /// A letter is what an entry has done, a capital one what an entry of another log has; a dot is
     /// an entry from before the member's start.
-    fn trail(text: &str) -> Trail {
-        let mut trail = Trail::behind(0);
+    fn log_of(text: &str) -> DigestLog {
+        let mut log = DigestLog::after(0);
         for (index, letter) in (1..).zip(text.bytes()).filter(|(_, letter)| *letter != b'.') {
-            trail.push(
+            log.push(
                 index,
-                Mark { entry: letter.is_ascii_uppercase().into(), digest: letter.into() },
+                EntryDigest { entry: letter.is_ascii_uppercase().into(), digest: letter.into() },
             );
         }
-        trail
+        log
     }
 
     /// What the first of these members finds, of which those from `first_voter` on vote.
     fn found(members: &str, first_voter: u64) -> String {
         let members: Vec<&str> = members.split(' ').collect();
         let voters: Vec<u64> = (first_voter..members.len() as u64).collect();
-        let (own, mut agreement, mut all) =
-            (trail(members[0]), Agreement::new(MemberId(0)), Vec::new());
+        let (own, mut check, mut all) =
+            (log_of(members[0]), DigestCheck::new(MemberId(0)), Vec::new());
         for _ in 0..3 {
-            for (id, wanted) in agreement.questions(&own, &voters) {
-                let heard = match members[id.0 as usize] {
+            for (id, wanted) in check.requests(&own, &voters) {
+                let response = match members[id.0 as usize] {
                     "down" => continue,
-                    "etcd" => Heard::Foreign,
-                    "ill" => Heard::NoStore,
-                    text => Heard::Marks(trail(text).stretch(wanted)),
+                    "etcd" => DigestResponse::Foreign,
+                    "ill" => DigestResponse::NoStore,
+                    text => DigestResponse::Marks(log_of(text).range(wanted)),
                 };
-                all.extend(agreement.hear(&own, id, &heard));
+                all.extend(check.on_response(&own, id, &response));
             }
         }
         let word = |finding: &Finding| match finding {
@@ -264,16 +273,16 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_is_judged_and_has_no_vote() {
+    fn a_learner_is_checked_and_has_no_vote() {
         assert_eq!(found("ax ab ab", 1), "differs at 2, outvoted by 2");
         assert_eq!(found("ax ax ab ab", 1), "differs at 2, outvoted by 2");
     }
 
     #[test]
     fn nobody_is_asked_while_nothing_is_applied() {
-        let (own, mut agreement) = (trail("abc"), Agreement::new(MemberId(0)));
-        assert_eq!(agreement.questions(&own, &[0, 1]), [(MemberId(1), 1..4)]);
-        agreement.hear(&own, MemberId(1), &Heard::Marks(own.stretch(1..4)));
-        assert_eq!((agreement.questions(&own, &[0, 1]), agreement.agreed()), (vec![], 3));
+        let (own, mut check) = (log_of("abc"), DigestCheck::new(MemberId(0)));
+        assert_eq!(check.requests(&own, &[0, 1]), [(MemberId(1), 1..4)]);
+        check.on_response(&own, MemberId(1), &DigestResponse::Marks(own.range(1..4)));
+        assert_eq!((check.requests(&own, &[0, 1]), check.agreed()), (vec![], 3));
     }
 }

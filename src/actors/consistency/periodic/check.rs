@@ -2,16 +2,16 @@
 //! is `mvcc::corrupt`'s to say.
 
 use crate::actors::handle::Answer;
-use crate::actors::raft::RaftHandle;
+use crate::actors::raft::handle::RaftHandle;
 use rusd_base::error::{Error, Result};
 use rusd_base::ids::{ClusterId, MemberId};
 use rusd_base::release;
 use rusd_base::threads;
 use rusd_mvcc::Reader;
-use rusd_mvcc::corrupt::{self, AtStart, Finding, KvHash, PeerHash};
 use rusd_obs::log::known;
 use rusd_pb::etcdserverpb as rpc;
 use rusd_rafthttp::{HashError, get_hash_kv};
+use rusd_state::consistency::periodic::{self as corrupt, AtStart, Finding, KvHash, PeerHash};
 use rusd_transport::tls::Connector;
 use std::sync::Arc;
 use std::time::Duration;

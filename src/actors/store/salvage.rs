@@ -2,49 +2,42 @@
 //! peer offers a store. The result is installed as a peer's store would be.
 
 use rusd_base::ids::MemberId;
-use rusd_rafthttp::stores::Fetched;
+use rusd_state::repair::{SalvageFailure, StoreCopy};
 use rusd_storage::salvage::{Damage, Fidelity, Finding, Repair, SalvageError};
-use rusd_storage::snap::SnapError;
+use rusd_storage::snap::{Received, SnapError};
 use std::fs::File;
 use std::path::Path;
 
 /// Findings that get a log line each. `rusd salvage` lists more.
 const LOGGED_MAX: usize = 100;
 
-/// Why there is no repaired file.
-#[derive(Debug)]
-pub(super) enum NotRepaired {
-    /// Another attempt may succeed, as when the disk has space again.
-    Retry(String),
-    Impossible(String),
-}
-
-/// Makes a repaired copy of the database in `snap_dir`. `give_up` is called once that is known to
+/// Makes a repaired copy of the database in `snap_dir`. `offer` is called once that is known to
 /// be possible, and returns when the file no longer changes. Blocks.
-pub(super) fn repair(
+pub(super) fn copy(
     snap_dir: &Path,
     own: MemberId,
-    fidelity: Fidelity,
-    give_up: impl FnOnce(),
-) -> Result<Fetched, NotRepaired> {
+    may_lose_values: bool,
+    offer: impl FnOnce(),
+) -> Result<StoreCopy<Received>, SalvageFailure> {
+    let fidelity = if may_lose_values { Fidelity::Keys } else { Fidelity::Exact };
     let file = File::open(snap_dir.join("db"));
-    let file = file.map_err(|error| NotRepaired::Impossible(error.to_string()))?;
+    let file = file.map_err(|error| SalvageFailure::Impossible(error.to_string()))?;
     let plan = || {
-        Repair::plan(&file, fidelity).map_err(|error| NotRepaired::Impossible(error.to_string()))
+        Repair::plan(&file, fidelity).map_err(|error| SalvageFailure::Impossible(error.to_string()))
     };
     let retry = |error: SalvageError| match error {
         SalvageError::Output(SnapError::Corrupt { .. }) => {
-            NotRepaired::Impossible(error.to_string())
+            SalvageFailure::Impossible(error.to_string())
         }
-        _ => NotRepaired::Retry(error.to_string()),
+        _ => SalvageFailure::Transient(error.to_string()),
     };
     let mut output = plan()?.output(snap_dir).map_err(retry)?;
-    give_up();
+    offer();
     // Checkpoints went on during the first pass.
     let repair = plan()?;
     let index = repair.write(&file, &mut output).map_err(retry)?;
     log(&repair.damage);
-    Ok(Fetched { file: output, index, donor: own })
+    Ok(StoreCopy { file: output, index, donor: own })
 }
 
 fn log(damage: &Damage) {

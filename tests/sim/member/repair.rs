@@ -1,20 +1,22 @@
-//! StoreActor's part of comparing and exchanging stores, and the difference that is planted.
+//! What a repair does on the simulated disk, and the difference that is planted for it to find.
 
 use super::start::open;
-use super::store::{NOON, OPENING_MAX};
-use super::{Applied, News, Process, Task};
+use super::store::NOON;
+use super::{Applied, News, Process};
 use crate::bug::Bug;
 use crate::disk::State;
 use prost::Message as _;
-use rusd::simulation::Waiter;
+use rusd::simulation::{StoreEvent, Waiter};
 use rusd_mvcc::backend::BackendError;
+use rusd_raft::effect::StoreWork;
 use rusd_raft::log::Archive as _;
-use rusd_raft::node::StoreWork;
 use rusd_state::apply::{Payload, payload};
-use rusd_state::replica::{Agreed, CatchUp, EntryContent};
+use rusd_state::consistency::digests::Finding;
+use rusd_state::repair::{RepairEvent, StoreCopy};
+use rusd_state::replica::{CatchUp, EntryContent, Point, ReplicatedState};
 use std::sync::Arc;
 
-/// Who applies a put in another way, and from which index on.
+/// The member that applies a put in another way, and from which index on.
 const PLANTED_MEMBER: u64 = 2;
 const PLANTED_FROM: u64 = 100;
 
@@ -24,9 +26,8 @@ impl Process {
     }
 
     fn is_to_plant(&self) -> bool {
-        self.facts.bug == Some(Bug::AppliedOtherwise)
-            && self.facts.id == PLANTED_MEMBER
-            && self.planted.is_none()
+        let is_chosen = (self.facts.id, self.facts.incarnation) == (PLANTED_MEMBER, 0);
+        self.facts.bug.is_some_and(Bug::plants_difference) && is_chosen && self.planted.is_none()
     }
 
     /// Clients are kept from a member that is to be wrong: until it is found out it tells them so.
@@ -53,7 +54,7 @@ impl Process {
             true => 0,
             false => done
                 .iter()
-                .rposition(|one| matches!(one.done.asked, EntryContent::V3(_)) && !one.is_void)
+                .rposition(|one| matches!(one.done.content, EntryContent::V3(_)) && !one.is_void)
                 .map_or(0, |at| at + 1),
         };
         for one in &mut done[sound..] {
@@ -64,39 +65,40 @@ impl Process {
         }
     }
 
-    pub fn give_up(&mut self) -> Result<(), String> {
-        let effect = self.store.replica.give_up(BackendError("it is damaged or wrong".to_owned()));
-        self.run_effects(effect)
-    }
-
-    /// The entry that another member's store must have, if one is wanted.
-    pub fn wants_store(&mut self) -> Result<Option<u64>, String> {
-        if self.machine().failure().is_some() {
-            self.give_up()?;
+    /// Passes an event to StoreActor's state.
+    pub fn handle_store(&mut self, event: StoreEvent<State>) -> Result<Vec<Finding>, String> {
+        let is_error = matches!(event, StoreEvent::Repair(RepairEvent::Fetched(Err(_))));
+        if is_error && self.facts.bug == Some(Bug::FailedFetchIgnored) {
+            return Ok(Vec::new());
         }
-        Ok((!self.has_store() && self.fetched.is_none()).then_some(self.snapped.max(1)))
-    }
-
-    /// Its store, if that is sound and has the entry at `index_min`.
-    pub fn offer(&mut self, index_min: u64) -> Option<State> {
-        let is_sound = self.has_store() && !self.store.replica.is_installing();
-        (is_sound && self.applied() >= index_min).then(|| self.copy(None))
-    }
-
-    /// Has a machine made of the store that came, now or before, once the log is as far.
-    pub fn exchange(&mut self, came: Option<State>) {
-        let Some(state) = self.fetched.take().or(came) else { return };
-        if state.index <= self.ports.disk.synced_commit(self.ports.conditions.now)
-            && let Some(catch_up) = self.store.replica.exchange(state.index)
+        if let StoreEvent::Digests(peer, Some(response)) = &event
+            && self.is_wrong
+            && self.facts.bug == Some(Bug::DivergedStoreSalvaged)
+            && !self.store.replica.compare_digests(*peer, response).is_empty()
         {
-            let opening = self.ports.chance.below(OPENING_MAX);
-            return self.runtime.post_after(opening, Task::StoreOpened(Box::new(state), catch_up));
+            let loss = BackendError("digests differ".to_owned()).into();
+            self.handle_store(StoreEvent::Repair(RepairEvent::Lost(loss)))?;
         }
-        self.fetched = Some(state);
+        self.store.handle(event, &mut self.ports).map_err(|error| error.to_string())
     }
 
-    /// As the checkpointer does.
-    pub(super) fn exchanged(
+    /// StoreActor's periodic check.
+    pub fn check_store(&mut self) -> Result<(), String> {
+        let checked = self.store.check_store(&mut self.ports);
+        self.plant_store_bugs();
+        checked.map_err(|error| error.to_string())
+    }
+
+    /// A copy of the store as it is now.
+    pub fn copy(&mut self) -> StoreCopy<State> {
+        let Point { index, term, .. } = self.store.replica.point();
+        let cluster = self.store.replica.state.cluster.clone();
+        let file = State { index, term, engine: Arc::new(self.ports.engine.copy(None)), cluster };
+        StoreCopy { file, index: self.machine().position().0, donor: self.state().member_id }
+    }
+
+    /// Opens a copy and has it catch up, as the checkpointer does.
+    pub(super) fn install_copy(
         &mut self,
         state: State,
         catch_up: &CatchUp,
@@ -105,17 +107,19 @@ impl Process {
         let wanted = &catch_up.entries;
         let entries = self.ports.disk.entries(wanted.start, wanted.end, u64::MAX)?;
         if self.ports.conditions.save_fails || entries.len() != wanted.clone().count() {
-            let held = self.store.replica.not_exchanged();
-            return held.into_iter().try_for_each(|work| self.apply(work, news));
+            self.handle_store(StoreEvent::Repair(RepairEvent::InstallFailed(String::new())))?;
+            let waiting = self.store.replica.cancel_install();
+            return waiting.into_iter().try_for_each(|work| self.apply(work, news));
         }
         let engine = Arc::new(state.engine.copy(None));
         let mut machine = open(&engine)?;
         // The history may not have seen these entries on any sound store yet.
-        let mut witness = Agreed { machine: open(&state.engine)?, cluster: state.cluster };
+        let mut witness = ReplicatedState { machine: open(&state.engine)?, cluster: state.cluster };
         catch_up.begin(&mut machine).map_err(|error| error.to_string())?;
         for entry in &entries {
-            CatchUp::feed(&mut machine, entry)?;
-            news.caught_up.push(Applied::new(entry, &witness.apply(entry, NOON)?));
+            CatchUp::replay(&mut machine, entry).map_err(|error| error.to_string())?;
+            let applied = witness.apply_entry(entry, NOON).map_err(|error| error.to_string())?;
+            news.caught_up.push(Applied::new(entry, &applied));
         }
         self.install(machine, engine, news)
     }
@@ -126,7 +130,7 @@ impl Process {
 fn a_membership_change_that_a_new_store_catches_up_with_outlasts_a_crash() {
     let (disk, engine) = (crate::disk::Disk::default(), Arc::default());
     super::found(&disk, 1);
-    CatchUp::feed(&mut open(&engine).unwrap(), &disk.read().tail[0]).unwrap();
+    CatchUp::replay(&mut open(&engine).unwrap(), &disk.read().tail[0]).unwrap();
     for seed in 1..10 {
         let left = Arc::new(engine.after_crash(&mut rusd_testkit::TestRng::new(seed)));
         assert_eq!(open(&left).unwrap().position().0, 1);

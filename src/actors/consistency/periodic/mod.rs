@@ -89,7 +89,7 @@ impl Corruption {
         self.arm(look, life);
         let shared = self.checker.raft.state();
         if self.busy.contains(&look)
-            || !shared.raft.standing().is_leader
+            || !shared.raft.status().is_leader
             || shared.require_store().is_err()
         {
             return;

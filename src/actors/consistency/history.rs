@@ -1,4 +1,4 @@
-//! Compares this member's Raft log with its peers' (`replica::history_check`), and ends the process
+//! Compares this member's Raft log with its peers' (`consistency::history`), and ends the process
 //! if the cluster has gone on with another history. The files then stay as they are.
 //!
 //! A peer is compared before Raft reads its first message, whenever it reconnects or becomes the
@@ -14,7 +14,7 @@ use rusd_cluster::advice;
 use rusd_cluster::members::Member;
 use rusd_rafthttp::Transport;
 use rusd_rafthttp::log_sample::LogSampler;
-use rusd_state::replica::history_check::{self, LogSample, Verdict};
+use rusd_state::consistency::history::{self, LogSample, Verdict};
 use rusd_storage::wal::WalReader;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -38,7 +38,7 @@ pub(crate) struct HistoryGuard {
 type PeerEpoch = (Instant, Option<u64>);
 
 fn digest_at(log: &WalReader, index: u64) -> Option<u64> {
-    history_check::digest(log.entries(index, index + 1, 0).ok()?.first()?)
+    history::digest(log.entries(index, index + 1, 0).ok()?.first()?)
 }
 
 impl HistoryGuard {
@@ -49,22 +49,22 @@ impl HistoryGuard {
     /// A sample of the applied entries in `range`, for a peer. `None` while this member leads
     /// and does not know yet how far the log is committed. Blocks.
     pub(crate) fn sample(&self, range: RangeInclusive<u64>) -> Option<LogSample> {
-        let (term, standing) = (self.shared.promoted_term(), self.shared.raft.standing());
+        let (term, standing) = (self.shared.promoted_term(), self.shared.raft.status());
         if standing.is_leader && term.is_none() {
             return None;
         }
         let leadership = term.map(|term| (term, standing.committed));
         let first = self.log.bounds().0.max(*range.start());
         let last = self.shared.store.applied_index().min(*range.end());
-        let indexes = history_check::sample_indexes(first..=last).into_iter();
+        let indexes = history::sample_indexes(first..=last).into_iter();
         let digests = indexes.filter_map(|index| Some((index, digest_at(&self.log, index)?)));
         Some(LogSample { leadership, digests: digests.collect() })
     }
 
     /// Compares with one peer. `None` if that has to be tried again.
-    pub(super) async fn compare(&self, peer: &Member) -> Option<Verdict> {
+    pub(crate) async fn compare(&self, peer: &Member) -> Option<Verdict> {
         // IMPORTANT: in this order, so that the entry was committed in that term at the latest.
-        let position = (self.shared.store.applied_index(), self.shared.raft.standing().term);
+        let position = (self.shared.store.applied_index(), self.shared.raft.status().term);
         let sample = self.sampler.request(peer, self.log.bounds().0..=position.0).await?;
         let log = self.log.clone();
         let compare = move || sample.compare(position, |index| digest_at(&log, index));
@@ -83,7 +83,7 @@ impl HistoryGuard {
 
     fn exit_if_contradicted(&self, verdicts: &[(MemberId, Verdict)]) {
         let voters = self.shared.store.members().conf_state().voters;
-        if let Some(index) = history_check::contradiction(verdicts, &voters) {
+        if let Some(index) = history::contradiction(verdicts, &voters) {
             rt::fatal(&advice::other_history(self.shared.member_id, index, "its cluster"));
         }
     }
@@ -116,7 +116,7 @@ impl HistoryGuard {
     pub(crate) async fn run(&self) {
         let mut known: BTreeMap<MemberId, (PeerEpoch, Verdict)> = BTreeMap::new();
         loop {
-            let standing = self.shared.raft.standing();
+            let standing = self.shared.raft.status();
             let epoch_of = |id| {
                 let leads = (standing.leader == id).then_some(standing.term);
                 self.transport.active_since(id).map(|since| (since, leads))
