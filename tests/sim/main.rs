@@ -243,7 +243,7 @@ fn a_commit_before_its_entries_is_found() {
 #[test]
 fn damaged_stores_are_exchanged_and_cut_logs_refused() {
     let total = play(DAMAGE_FROM, SEEDS / 2, None).unwrap();
-    assert_happened(&total, "exchanged, cut logs, repairing");
+    assert_happened(&total, "exchanged, salvaged, cut logs, repairing");
 }
 
 /// In this seed a paused leader repairs its store while its revoke of a lease is uncommitted.

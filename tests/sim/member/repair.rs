@@ -2,7 +2,7 @@
 
 use super::start::open;
 use super::store::NOON;
-use super::{Applied, News, Process};
+use super::{Applied, News, Process, SAVE_FAILED};
 use crate::bug::Bug;
 use crate::disk::State;
 use prost::Message as _;
@@ -12,7 +12,7 @@ use rusd_raft::effect::StoreWork;
 use rusd_raft::log::Archive as _;
 use rusd_state::apply::{Payload, payload};
 use rusd_state::consistency::digests::Finding;
-use rusd_state::repair::{RepairEvent, StoreCopy};
+use rusd_state::repair::{RepairError, RepairEvent, StoreCopy};
 use rusd_state::replica::{CatchUp, EntryContent, Point, ReplicatedState};
 use std::sync::Arc;
 
@@ -79,14 +79,19 @@ impl Process {
             let loss = BackendError("digests differ".to_owned()).into();
             self.handle_store(StoreEvent::Repair(RepairEvent::Lost(loss)))?;
         }
-        self.store.handle(event, &mut self.ports).map_err(|error| error.to_string())
+        self.store.handle(event, &mut self.ports).map_err(|error| self.exit(&error))
     }
 
     /// StoreActor's periodic check.
     pub fn check_store(&mut self) -> Result<(), String> {
         let checked = self.store.check_store(&mut self.ports);
         self.plant_store_bugs();
-        checked.map_err(|error| error.to_string())
+        checked.map_err(|error| self.exit(&error))
+    }
+
+    /// A new member that knows no peer yet exits and is restarted. Any other exit is a violation.
+    pub(super) fn exit(&self, error: &RepairError) -> String {
+        if self.store.others().is_empty() { SAVE_FAILED.to_owned() } else { error.to_string() }
     }
 
     /// A copy of the store as it is now.

@@ -96,7 +96,7 @@ impl Process {
                 self.store.apply(work, |entry, done| news.done.push(Applied::new(entry, done)));
             self.mark_void(tampered, &mut news.done[before..]);
             let effects = effects.map_err(|error| error.to_string())?;
-            self.store.run_effects(effects, &mut self.ports).map_err(|error| error.to_string())?;
+            self.store.run_effects(effects, &mut self.ports).map_err(|error| self.exit(&error))?;
             self.plant_store_bugs();
             if let Some(last) =
                 news.done[before..].last_mut().filter(|it| it.entry.index % HASHED == 0)
@@ -145,7 +145,7 @@ impl Process {
     ) -> Result<(), String> {
         (self.ports.engine, self.ports.is_marked, self.is_wrong) = (engine, false, false);
         let (effects, _, held) = self.store.replica.replace_store(machine);
-        self.store.run_effects(effects, &mut self.ports).map_err(|error| error.to_string())?;
+        self.store.run_effects(effects, &mut self.ports).map_err(|error| self.exit(&error))?;
         news.installed = Some((self.applied(), self.hash_of_entry()));
         held.into_iter().try_for_each(|work| self.apply(work, news))
     }
