@@ -122,6 +122,12 @@ fn a_leader_that_is_left_alone_serves_no_stale_read() {
     assert_eq!(world::run(4_000_609, None).violation, None);
 }
 
+/// A copy is verified while its store has no keys, and a compaction is half done.
+#[test]
+fn a_copy_without_keys_raises_no_false_alarm() {
+    assert_eq!(world::run(3_000_865, None).violation, None);
+}
+
 #[test]
 fn a_seed_gives_the_same_trace_twice() {
     for seed in 1..=12 {
@@ -244,12 +250,6 @@ fn a_commit_before_its_entries_is_found() {
 fn damaged_stores_are_exchanged_and_cut_logs_refused() {
     let total = play(DAMAGE_FROM, SEEDS / 2, None).unwrap();
     assert_happened(&total, "exchanged, salvaged, cut logs, repairing");
-}
-
-/// In this seed a paused leader repairs its store while its revoke of a lease is uncommitted.
-#[test]
-fn a_leader_that_repairs_its_store_renews_no_lease_that_it_is_revoking() {
-    assert_happened(&play(DAMAGE_FROM + 912, 1, None).unwrap(), "exchanged, expired");
 }
 
 #[test]

@@ -8,6 +8,7 @@ use crate::invariants::Check;
 use crate::member::{PeerCall, Process, Thread};
 use rusd::simulation::StoreEvent;
 use rusd_mvcc::backend::{Backend as _, BackendError};
+use rusd_pb::etcdserverpb::RangeRequest;
 use rusd_state::consistency::copy;
 use rusd_state::consistency::digests::{Finding, ROUND};
 use rusd_state::consistency::history::Verdict;
@@ -129,13 +130,21 @@ impl World {
             }
             RepairEffect::Verify { voters, copied_at } => {
                 let is_equal = voters.iter().find_map(|voter| self.has_equal_hash(id, voter.id));
-                if is_equal == Some(false) && self.bug.is_none() {
+                if is_equal == Some(false) && self.bug.is_none() && self.has_keys(id) {
                     return Err(format!("false alarm: the copy of {id} differs"));
                 }
                 vec![RepairEvent::Verified { copied_at, is_equal }]
             }
             _ => unreachable!("the member runs the others itself"),
         })
+    }
+
+    /// As in etcd, HashKV of a store without keys covers the rows that a compaction has yet to
+    /// remove, so equal stores may differ in it for a moment.
+    fn has_keys(&self, id: u64) -> bool {
+        let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
+        self.process(id)
+            .is_some_and(|it| it.machine().reader().range(&all).is_ok_and(|it| it.count > 0))
     }
 
     fn has_equal_hash(&mut self, id: u64, voter: u64) -> Option<bool> {
