@@ -231,7 +231,9 @@ fn check_snapshots(check: &mut Check<'_>, dir: &Path, log: &LogSummary) -> Resul
             // Its checksum is right, so a start does not pass it over.
             Err(reason) if is_recorded && index == newest_recorded => find(Damaged, reason),
             Err(reason) => damaged.push((path, reason)),
-            Ok(_) if log.term(index).is_some_and(|logged| logged != term) => {
+            // A start passes over one that the log has not recorded. A copy of a running member can
+            // have such a file, of an entry that the log has since got in another term.
+            Ok(_) if is_recorded && log.term(index).is_some_and(|logged| logged != term) => {
                 find(Damaged, format!("is of entry {index} in term {term}, the log's is another"));
             }
             Ok(members) if is_recorded => {

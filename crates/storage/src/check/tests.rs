@@ -191,7 +191,13 @@ fn damage_is_told_with_file_and_reason() {
         dir.write_snap(4, 2, &MEMBER.replace("raftAttributes", "other"));
     };
     after(recorded, Damaged, ".snap", "has no URLs");
-    let other_term = |dir: &Dir| dir.write_snap(4, 1, EMPTY);
+    // From a copy of a running member, whose log then went on in another term.
+    after(|dir| dir.write_snap(4, 1, EMPTY), Sound, ".snap", "the log does not have it");
+    let other_term = |dir: &Dir| {
+        let (mut wal, _) = Wal::open(&dir.at("member/wal")).unwrap();
+        wal.save_snapshot(4, 1, &ConfState::default()).unwrap();
+        dir.write_snap(4, 1, EMPTY);
+    };
     after(other_term, Damaged, ".snap", "entry 4 in term 1, the log's is another");
 }
 
