@@ -111,11 +111,6 @@ impl Dns {
 
     /// The A and AAAA records of a name, which are asked for at the same time.
     async fn both_families(&self, name: Name) -> Result<Vec<RData>, String> {
-        if name.is_localhost() {
-            // RFC 6761. A container may have no hosts file.
-            let (v4, v6) = (Ipv4Addr::LOCALHOST, Ipv6Addr::LOCALHOST);
-            return Ok(vec![RData::A(v4.into()), RData::AAAA(v6.into())]);
-        }
         let mut v4 = pin!(self.in_turn(name.clone(), RecordType::A));
         let mut v6 = pin!(self.in_turn(name, RecordType::AAAA));
         let (v4, v6) = tokio::select! {
@@ -176,6 +171,11 @@ impl Dns {
 
     /// The addresses of a name, in no order.
     pub async fn addresses_of(&self, name: &str) -> Result<Vec<IpAddr>, String> {
+        // RFC 6761. A container may have no hosts file. Only the name as it is given counts, since
+        // a search list may have the domain `localhost`.
+        if Name::from_ascii(name).is_ok_and(|name| name.is_localhost()) {
+            return Ok(vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]);
+        }
         let found = self.search(name, |name| self.both_families(name)).await?;
         Ok(found.iter().filter_map(RData::ip_addr).collect())
     }
@@ -280,6 +280,19 @@ mod tests {
         }
         for name in ["", ".", "a..b", "-a", "a-.b", "1.2", "m\u{fc}nchen", "a b", "a*"] {
             assert!(!is_domain_name(name), "{name}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_search_domain_localhost_makes_no_name_local() {
+        let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let mut conf = ResolvConf::parse("search localhost\noptions ndots:5 attempts:1\n", "");
+        (conf.servers, conf.timeout) =
+            (vec![silent.local_addr().unwrap()], Duration::from_millis(50));
+        let dns = Dns { conf };
+        assert_eq!(dns.addresses_of("m1.test").await.unwrap_err(), "lookup m1.test: i/o timeout");
+        for name in ["localhost", "a.LocalHost."] {
+            assert!(dns.addresses_of(name).await.unwrap().iter().all(IpAddr::is_loopback));
         }
     }
 }
