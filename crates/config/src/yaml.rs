@@ -4,10 +4,11 @@
 use super::govalue;
 use base64::Engine as _;
 use libyaml_safer::{
-    BOOL_TAG, Error, ErrorKind, EventData, FLOAT_TAG, INT_TAG, NULL_TAG, Parser, STR_TAG,
+    BOOL_TAG, Error, ErrorKind, Event, EventData, FLOAT_TAG, INT_TAG, NULL_TAG, Parser, STR_TAG,
 };
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Deepest nesting that is read (go-yaml: 10,000); each level takes stack.
 const DEPTH_MAX: usize = 500;
@@ -59,8 +60,19 @@ pub fn read(bytes: &[u8]) -> Result<Value, String> {
     decoder.value(document, 0)
 }
 
+/// The reason where [`next_event`] returns `None`.
+#[doc(hidden)]
+pub const MALFORMED: &str = "found malformed YAML, such as a tag before a comma";
+
+/// The parser's next event; `None` where libyaml-safer 0.3 panics instead of failing.
+#[doc(hidden)]
+pub fn next_event(parser: &mut Parser<&mut &[u8]>) -> Option<Result<Event, Error>> {
+    catch_unwind(AssertUnwindSafe(|| parser.parse())).ok()
+}
+
 /// A file without a byte-order mark is in UTF-8.
-fn decoded(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
+#[doc(hidden)]
+pub fn decoded(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, odd) = rest.as_chunks();
         let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
@@ -137,7 +149,8 @@ struct Tree<'r, 'b> {
 
 impl Tree<'_, '_> {
     fn event(&mut self) -> Result<EventData, String> {
-        self.parser.parse().map(|event| event.data).map_err(|error| problem(&error))
+        let event = next_event(&mut self.parser).ok_or_else(|| yaml(MALFORMED))?;
+        event.map(|event| event.data).map_err(|error| problem(&error))
     }
 
     fn node(&mut self, event: EventData, depth: usize) -> Result<NodeIndex, String> {

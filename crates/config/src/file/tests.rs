@@ -114,6 +114,11 @@ fn keys_of_etcd_3_6() {
 }
 
 #[test]
+fn input_on_which_the_parser_panics_is_refused() {
+    assert!(refused(b"name: [!a!, b]\nx: {!, b}\n").contains("yaml: "));
+}
+
+#[test]
 fn deep_and_repeated_nodes_have_a_bound() {
     assert!(refused("[".repeat(5000).as_bytes()).contains("exceeded max depth"));
     let mut text = "a0: &a0 [x, x, x, x, x, x, x, x, x]\n".to_owned();
