@@ -87,11 +87,14 @@ thread_local! {
     static PUTS_WHILE_BUSY: Cell<u64> = const { Cell::new(0) };
 }
 
+/// Compares that are searched for each put. Longer lists would take quadratic time.
+const COMPARES_SEARCHED_MAX: usize = 16;
+
 impl Planner<'_> {
     /// `compares` are known to hold when the put is applied.
     fn put(&self, put: &rpc::PutRequest, compares: &[rpc::Compare]) -> WritePlan {
         // Kubernetes compares the key's revision in each write, which saves a lookup in the index.
-        let equal = compares.iter().filter(|compare| {
+        let equal = compares.iter().take(COMPARES_SEARCHED_MAX).filter(|compare| {
             compare.result() == CompareResult::Equal
                 && compare.range_end.is_empty()
                 && compare.key == put.key

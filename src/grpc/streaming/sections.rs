@@ -22,6 +22,9 @@ const OP_RANGE: u32 = 1;
 const OP_PUT: u32 = 2;
 const OP_DELETE_RANGE: u32 = 3;
 const OP_TXN: u32 = 4;
+/// Rows of one operation up to this size are copied. Otherwise each operation of a large
+/// transaction would take frames of its own.
+const COPIED_ROWS_BYTES_MAX: usize = 1024;
 
 enum Section {
     Encoded(Bytes),
@@ -73,6 +76,15 @@ impl Sections {
 
     fn push(&mut self, section: Section) {
         self.queue.extend([Section::Encoded(std::mem::take(&mut self.tail).freeze()), section]);
+    }
+
+    /// Appends rows, each a field with this number.
+    fn rows(&mut self, field: u32, rows: Vec<Bytes>) {
+        let is_small = bytes_field::encoded_len_repeated(field, &rows) <= COPIED_ROWS_BYTES_MAX;
+        match is_small && self.tail.len() < CHUNK_BYTES as usize {
+            true => bytes_field::encode_repeated(field, &rows, &mut self.tail),
+            false => self.push(Section::Rows(field, rows.into())),
+        }
     }
 
     fn encode(&mut self, message: &impl Message) {
@@ -141,7 +153,7 @@ pub trait SplitEncode: Message + Default {
 impl SplitEncode for rpc::RangeResponse {
     fn split_encode(mut self, into: &mut Sections) {
         into.encode(&rpc::RangeResponse { header: self.header.take(), ..Default::default() });
-        into.push(Section::Rows(RANGE_KVS, std::mem::take(&mut self.kvs).into()));
+        into.rows(RANGE_KVS, std::mem::take(&mut self.kvs));
         into.encode(&self);
     }
 }
@@ -150,7 +162,7 @@ impl SplitEncode for rpc::PutResponse {
     fn split_encode(mut self, into: &mut Sections) {
         let row = Some(std::mem::take(&mut self.prev_kv)).filter(|row| !row.is_empty());
         into.encode(&self);
-        into.push(Section::Rows(PUT_PREV_KV, row.into_iter().collect()));
+        into.rows(PUT_PREV_KV, row.into_iter().collect());
     }
 }
 
@@ -158,7 +170,7 @@ impl SplitEncode for rpc::DeleteRangeResponse {
     fn split_encode(mut self, into: &mut Sections) {
         let rows = std::mem::take(&mut self.prev_kvs);
         into.encode(&self);
-        into.push(Section::Rows(DELETE_PREV_KVS, rows.into()));
+        into.rows(DELETE_PREV_KVS, rows);
     }
 }
 

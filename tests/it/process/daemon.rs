@@ -359,6 +359,14 @@ impl Member {
         kib.parse::<u64>().unwrap() / 1024
     }
 
+    /// The processor time that the process has used, in hundredths of a second.
+    pub fn cpu_ticks(&self) -> u64 {
+        let path = format!("/proc/{}/stat", self.process.as_ref().expect("runs").id());
+        let stat = std::fs::read_to_string(path).unwrap();
+        let fields = stat.rsplit_once(") ").unwrap().1.split(' ');
+        fields.skip(11).take(2).map(|ticks| ticks.parse::<u64>().unwrap()).sum()
+    }
+
     /// Name and nice value of each thread.
     pub fn threads(&self) -> Vec<(String, i32)> {
         let tasks = format!("/proc/{}/task", self.process.as_ref().expect("runs").id());

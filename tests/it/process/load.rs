@@ -84,3 +84,31 @@ pub async fn assert_all_there(member: &Member, acknowledged: &Acknowledged) {
         assert_eq!(there.get(key), Some(revision), "{key} was acknowledged");
     }
 }
+
+/// Quadratic work takes a hundred times as long for ten times the operations.
+#[tokio::test]
+async fn the_cost_of_a_transaction_is_linear_in_its_size() {
+    use rpc::request_op::Request as Op;
+    let flags = ["--max-txn-ops=100000", "--max-request-bytes=100000000"];
+    let member = super::daemon::single_with(&flags, "").await;
+    let mut ticks = Vec::new();
+    for count in [2_000, 20_000] {
+        let key = |kind: &str, number: usize| format!("/{count}/{kind}/{number}").into();
+        let compare = |number| rpc::Compare { key: key("put", number), ..Default::default() };
+        let operation = |number| match number % 4 {
+            0 => Op::RequestRange(rpc::RangeRequest { key: key("put", number), ..<_>::default() }),
+            1 => Op::RequestDeleteRange(rpc::DeleteRangeRequest {
+                key: key("delete", number),
+                ..Default::default()
+            }),
+            _ => Op::RequestPut(rpc::PutRequest { key: key("put", number), ..Default::default() }),
+        };
+        let success = (0..count).map(|number| rpc::RequestOp { request: Some(operation(number)) });
+        let (compare, success) = ((0..count).map(compare).collect(), success.collect());
+        let before = member.cpu_ticks();
+        let txn = rpc::TxnRequest { compare, success, failure: Vec::new() };
+        assert!(member.kv().txn(txn).await.unwrap().into_inner().succeeded);
+        ticks.push(member.cpu_ticks() - before);
+    }
+    assert!(ticks[1] < 25 * (ticks[0] + 2), "{ticks:?}");
+}
