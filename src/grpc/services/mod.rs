@@ -160,7 +160,10 @@ impl Services {
             let _upload = upload.filter(|_| !may_wait_for_others(method.service));
             let response = match method.service {
                 "etcdserverpb.KV" => servers.kv.clone().call(request),
-                "etcdserverpb.Watch" => servers.watch.clone().call(request),
+                "etcdserverpb.Watch" => {
+                    request.extensions_mut().insert(large_response::TakesDeferredBody);
+                    servers.watch.clone().call(request)
+                }
                 "etcdserverpb.Lease" => servers.lease.clone().call(request),
                 "etcdserverpb.Cluster" => servers.cluster.clone().call(request),
                 "etcdserverpb.Maintenance" => servers.maintenance.clone().call(request),

@@ -8,7 +8,9 @@ use crate::actors::handle::watch::{EVERY_WATCHER, Notice, Watching};
 use crate::grpc::activity::current_call;
 use crate::grpc::context::GrpcContext;
 use crate::grpc::middleware::{self, bodies::Interrupt, credentials};
-use crate::grpc::status;
+use crate::grpc::streaming::large_response::{TakesDeferredBody, set_body};
+use crate::grpc::streaming::watch_body::WatchBody;
+use crate::grpc::{status, wire};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, Fuse};
 use futures_util::{FutureExt as _, stream};
@@ -30,6 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Interval, MissedTickBehavior};
+use tonic::body::Body;
 use tonic::{Request, Response, Status, Streaming};
 
 /// The smallest key, which an empty one stands for.
@@ -51,12 +54,19 @@ impl rpc::watch_server::Watch for Service {
     type WatchStream = RpcStream<rpc::WatchResponse>;
 
     async fn watch(&self, request: Request<Requests>) -> RpcResult<Self::WatchStream> {
+        let shares_events = request.extensions().get::<TakesDeferredBody>().is_some()
+            && !wire::compresses(request.metadata());
         let watch = ServerWatchStream::new(self.0.clone(), request);
         let responses = stream::try_unfold(watch, async |mut watch| {
             let response = watch.next().await?;
             Ok(Some((response, watch)))
         });
-        Ok(Response::new(Box::pin(responses)))
+        if !shares_events {
+            return Ok(Response::new(Box::pin(responses)));
+        }
+        let mut response = Response::new(Box::pin(stream::empty()) as Self::WatchStream);
+        set_body(&mut response, Body::new(WatchBody::new(Box::pin(responses))));
+        Ok(response)
     }
 }
 

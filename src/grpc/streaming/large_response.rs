@@ -60,6 +60,16 @@ pub fn streamed(
     defer(Sections::with_cursor(response, cursor, &permit), bytes, permit, gzip)
 }
 
+/// Has `body` sent in the place of what tonic makes of the response's message.
+pub(crate) fn set_body<T>(response: &mut tonic::Response<T>, body: Body) {
+    response.extensions_mut().insert(DeferredBody(Arc::new(Mutex::new(body))));
+}
+
+/// Marks a request whose response passes [`take_deferred_body`]. A program that calls a service
+/// directly needs the messages themselves.
+#[derive(Clone, Copy)]
+pub(crate) struct TakesDeferredBody;
+
 /// Gives a large response its real body; other responses stay as they are.
 pub fn take_deferred_body(mut response: Response<Body>) -> Response<Body> {
     if let Some(DeferredBody(body)) = response.extensions_mut().remove() {
@@ -91,7 +101,7 @@ fn defer<T: Default>(
         Ok(prefix.chain(stream::try_unfold(Some(sections), next_frame)))
     };
     let body = Body::new(StreamBody::new(frames.try_flatten_stream()));
-    response.extensions_mut().insert(DeferredBody(Arc::new(Mutex::new(body))));
+    set_body(&mut response, body);
     Ok(response)
 }
 

@@ -5,3 +5,4 @@ pub mod large_response;
 pub mod range_stream;
 mod sections;
 pub mod snapshot;
+pub(crate) mod watch_body;

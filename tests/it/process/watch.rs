@@ -94,3 +94,19 @@ async fn watch_responses_of_several_revisions_are_bounded_with_their_previous_va
         assert_eq!(response.header.unwrap().revision, next - 1);
     }
 }
+
+#[tokio::test]
+async fn a_large_event_is_in_memory_once_for_all_its_watchers() {
+    let member = single("").await;
+    let mut streams = Vec::new();
+    for _ in 0..150 {
+        streams.push(watch(&member, 0).await);
+    }
+    let before = member.anonymous_memory_mib();
+    let revision = member.put_bytes("watched/k", 1_400_000).await.unwrap();
+    for stream in &mut streams {
+        read(stream, revision, revision).await;
+    }
+    let growth = member.anonymous_memory_mib().saturating_sub(before);
+    assert!(growth < 70, "{growth} MiB");
+}
