@@ -112,6 +112,8 @@ pub struct Checkpoint {
     superseded: Vec<Arc<File>>,
     /// Set by the [`Pace`] while no client writes. A replacement then syncs less often.
     pub(crate) is_log_idle: Arc<AtomicBool>,
+    /// Set by the [`Pace`] while a client waits for a replacement, with the same effect.
+    pub(crate) is_awaited: Arc<AtomicBool>,
 }
 
 /// A state that is on the disk and that no meta page names yet.
@@ -149,6 +151,7 @@ impl Checkpoint {
             retired: Vec::new(),
             superseded: Vec::new(),
             is_log_idle: Arc::default(),
+            is_awaited: Arc::default(),
         }
     }
 

@@ -18,7 +18,7 @@ use crate::actors::store::messages::ToStore;
 use actix::Recipient;
 use rusd_base::clock::Clock;
 use rusd_state::replica::Point;
-use rusd_storage::checkpointer::{Host, HostStatus, Inbox, Request, Store, Worker};
+use rusd_storage::checkpointer::{Host, HostStatus, Inbox, Request, Store, WaitingClient, Worker};
 use rusd_storage::wal::Released;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -60,6 +60,11 @@ impl CheckpointerHandle {
             }
         };
         self.0.send(Request::Install(replacement, Box::new(reply)));
+    }
+
+    /// Has the checkpointer work at the speed of the disk, until the result is dropped.
+    pub(crate) fn hurry(&self) -> WaitingClient {
+        WaitingClient::of(&self.0)
     }
 
     /// Defragments the database file. There is no response if the member stops first.

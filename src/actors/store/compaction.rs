@@ -19,8 +19,8 @@ const INDEX_WAIT_MAX: Duration = Duration::from_secs(2);
 /// pauses between them are no longer than this, and are taken from the one after the batch.
 const STEP_ROWS_MAX: usize = 256;
 const STEP_PAUSE_MAX: Duration = Duration::from_millis(2);
-/// Pauses up to etcd's default are for the sake of writes, and are left out while there are none.
-/// A longer one is the operator's wish.
+/// Pauses up to etcd's default are for the sake of writes, and are left out while there are none,
+/// or while a client waits for the compaction. A longer one is the operator's wish.
 const OPTIONAL_PAUSE_MAX: Duration = Duration::from_millis(10);
 
 /// Rows of the step with this number, from 0, and the pause after it.
@@ -38,6 +38,8 @@ pub struct Compaction {
     batch_pause: Duration,
     /// When entries were last applied.
     pub(super) applied_at: Instant,
+    /// Whether a physical compaction is among those that are scheduled.
+    pub(super) is_awaited: bool,
     /// The steps that the running compaction has finished.
     steps: usize,
     /// When it began, and when its current step did.
@@ -55,6 +57,7 @@ impl Compaction {
             batch_rows,
             batch_pause,
             applied_at,
+            is_awaited: false,
             steps: 0,
             began,
             step_began,
@@ -105,10 +108,12 @@ impl Compaction {
             (self.steps, self.began) = (steps + 1, Some(began));
             let (_, pause) = step(steps, self.batch_rows, self.batch_pause);
             let is_idle = self.step_began >= self.applied_at + FOREGROUND_WINDOW;
-            let skips_pause = is_idle && self.batch_pause <= OPTIONAL_PAUSE_MAX;
+            let skips_pause =
+                (is_idle || self.is_awaited) && self.batch_pause <= OPTIONAL_PAUSE_MAX;
             io.schedule_compaction(if skips_pause { Duration::ZERO } else { pause });
             return Ok(());
         }
+        self.is_awaited = false;
         io.scan(store.take_cut_off(), None);
         let took = now - began;
         metrics().db_compaction_total.observe(took.as_millis() as f64);

@@ -80,6 +80,9 @@ impl<F> StoreState<F> {
             if is_outdated(&applied.content) {
                 state.publish_outdated(entry.index);
             }
+            if let (EntryContent::V3(request), Ok(_)) = (&applied.content, &applied.result) {
+                self.compaction.is_awaited |= request.compaction.is_some_and(|it| it.physical);
+            }
             if applied.version_fell {
                 state.publish_version_fell(entry.index);
             }

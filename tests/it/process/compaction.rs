@@ -109,8 +109,25 @@ async fn compaction_does_not_pause_while_nobody_writes() {
     let member = single_with(&["--experimental-compaction-batch-limit=2"], "").await;
     let revision = fill(&member).await;
     let (begun, pauses) = (Instant::now(), Duration::from_millis(10) * (ROWS / 2) as u32);
-    member.compact(revision).await;
+    member.kv().compact(rpc::CompactionRequest { revision, physical: false }).await.unwrap();
+    member.logged("finished scheduled compaction").await;
     assert!(begun.elapsed() < pauses, "{:?}", begun.elapsed());
+}
+
+#[tokio::test]
+async fn a_physical_compaction_does_not_pause_for_writes() {
+    let member = single_with(&["--experimental-compaction-batch-limit=2"], "").await;
+    let revision = fill(&member).await;
+    let (begun, pauses) = (Instant::now(), Duration::from_millis(10) * (ROWS / 2) as u32);
+    let write = async {
+        while member.put("other", "").await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::select! {
+        () = member.compact(revision) => assert!(begun.elapsed() < pauses, "{:?}", begun.elapsed()),
+        () = write => panic!("a put failed"),
+    }
 }
 
 /// Stops a member; the keys of all rows of its store.

@@ -4,6 +4,7 @@ use super::{Checkpoint, CheckpointError, Pace, Result, TEMPORARY};
 use crate::datadir::flock;
 use crate::engine::View;
 use crate::{files, image, ownership, space};
+use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::failpoint;
 use rusd_bbolt::{FIRST_PAGE, PAGE_BYTES, Plan};
 use std::fs::File;
@@ -12,12 +13,22 @@ use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// Bytes that are written before they are synced: a sync of the log that comes meanwhile waits for
 /// no more than these.
 const CHUNK_BYTES: usize = 128 * 1024;
 /// The same while no client writes. The first write that comes may wait for these.
 const IDLE_SYNC_BYTES: u64 = 16 * 1024 * 1024;
+/// While a client waits for the file, the bytes of a sync are between those two, so that it takes
+/// about this long. Writes wait for one at most.
+const AWAITED_SYNC_TIME: Duration = Duration::from_millis(25);
+
+/// The bytes of the next sync while a client waits, if `bytes` have taken so long.
+fn awaited_sync_bytes(bytes: u64, took: Duration) -> u64 {
+    let factor = (AWAITED_SYNC_TIME.as_secs_f64() / took.as_secs_f64()).min(2.0);
+    ((bytes as f64 * factor) as u64).clamp(CHUNK_BYTES as u64, IDLE_SYNC_BYTES)
+}
 
 /// A complete, synced and locked file. It is removed with this value unless it has been renamed.
 #[derive(Debug)]
@@ -63,14 +74,22 @@ impl Replacement {
         flock(&file, &path).map_err(io::Error::other).map_err(io)?;
 
         let (mut at, mut stopped) = (FIRST_PAGE * PAGE_BYTES as u64, false);
-        let mut synced = at;
+        let (mut synced, mut awaited_bytes) = (at, 0);
         let mut sink = |bytes: &[u8]| -> io::Result<()> {
             failpoint::io(failpoint::CHECKPOINT_WRITE)?;
             require_space(bytes.len() as u64)?;
             file.write_all_at(bytes, at)?;
             at += bytes.len() as u64;
-            if !of.is_log_idle.load(Ordering::Relaxed) || at - synced >= IDLE_SYNC_BYTES {
+            let sync_bytes =
+                match [&of.is_log_idle, &of.is_awaited].map(|it| it.load(Ordering::Relaxed)) {
+                    [true, _] => IDLE_SYNC_BYTES,
+                    [_, true] => awaited_bytes,
+                    _ => 0,
+                };
+            if at - synced >= sync_bytes {
+                let begun = SystemClock.now();
                 file.sync_data()?;
+                awaited_bytes = awaited_sync_bytes(at - synced, SystemClock.now() - begun);
                 synced = at;
             }
             stopped = !pace();
@@ -80,5 +99,19 @@ impl Replacement {
         let plan = if stopped { return Err(CheckpointError::Stopped) } else { written? };
         file.write_all_at(&plan.meta_pages(txid), 0).and_then(|()| file.sync_all()).map_err(io)?;
         Ok(Replacement { file: Arc::new(file), plan, _name: name })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_awaited_sync_grows_on_a_fast_disk_and_shrinks_on_a_slow_one() {
+        let next = |mib: u64, ms| awaited_sync_bytes(mib << 20, Duration::from_millis(ms)) >> 10;
+        assert_eq!(
+            [next(1, 0), next(16, 1), next(8, 100), next(8, 9000)],
+            [2048, 16384, 2048, 128]
+        );
     }
 }

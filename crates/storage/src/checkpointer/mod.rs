@@ -102,6 +102,24 @@ pub struct Inbox {
     snapshots: AtomicUsize,
     is_stopping: AtomicBool,
     is_installing: AtomicBool,
+    /// Clients that wait for a defragmentation. Meanwhile nothing is paced.
+    waiting_clients: AtomicUsize,
+}
+
+/// Counts a client that waits for the checkpointer, until it is dropped.
+pub struct WaitingClient(Arc<Inbox>);
+
+impl WaitingClient {
+    pub fn of(inbox: &Arc<Inbox>) -> WaitingClient {
+        inbox.waiting_clients.fetch_add(1, Ordering::Relaxed);
+        WaitingClient(inbox.clone())
+    }
+}
+
+impl Drop for WaitingClient {
+    fn drop(&mut self) {
+        self.0.waiting_clients.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl Inbox {

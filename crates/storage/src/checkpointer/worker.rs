@@ -375,12 +375,12 @@ impl Worker {
     }
 
     /// What is asked after each part that was written: it rests, unless no client has written
-    /// lately, and says whether to go on.
+    /// lately or one waits for it, and says whether to go on.
     fn pace(&self) -> impl FnMut() -> bool + use<> {
         let (inbox, host, clock) = (self.inbox.clone(), self.host.clone(), self.clock.clone());
         let (log_bytes_before, mut part_begun) = (host.status().log_bytes, clock.now());
         let (is_log_idle, mut seen) = (self.store.checkpoint.is_log_idle.clone(), 0);
-        let mut idle_from = part_begun;
+        let (is_awaited, mut idle_from) = (self.store.checkpoint.is_awaited.clone(), part_begun);
         move || {
             let (HostStatus { log_bytes, lag_bytes, .. }, now) = (host.status(), clock.now());
             let logged = log_bytes.saturating_sub(log_bytes_before);
@@ -388,8 +388,11 @@ impl Worker {
                 idle_from = now + FOREGROUND_WINDOW;
             }
             is_log_idle.store(now >= idle_from, Ordering::Relaxed);
-            let is_pressed =
-                logged >= PART_RESTS_LOG_BYTES_MAX || lag_bytes >= CHECKPOINT_LAG_BYTES;
+            let has_client = inbox.waiting_clients.load(Ordering::Relaxed) > 0;
+            is_awaited.store(has_client, Ordering::Relaxed);
+            let is_pressed = has_client
+                || logged >= PART_RESTS_LOG_BYTES_MAX
+                || lag_bytes >= CHECKPOINT_LAG_BYTES;
             if now < idle_from && !is_pressed {
                 std::thread::sleep(((now - part_begun) * PART_REST_FACTOR).min(PART_REST_MAX));
             }
