@@ -26,6 +26,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tonic::Status;
 
+/// Attempts at a call of a certificate's user, if its deadline does not come first.
+const CERTIFICATE_ATTEMPTS_MAX: usize = 1000;
+
 /// Read access to the store.
 pub struct Reads {
     pub reader: Reader,
@@ -216,6 +219,32 @@ impl GrpcContext {
             return Err(Error::AuthOldRevision);
         }
         Ok(())
+    }
+
+    /// Makes a call, and for a certificate's user repeats it while users or roles change under it.
+    /// `call` must authenticate anew, and have had no effect if it fails for that reason.
+    ///
+    /// DEVIATION: etcd fails such a call, although its client has no token to renew.
+    pub(super) async fn repeat_on_auth_change<
+        T: Clone,
+        R,
+        F: Future<Output = Result<R, Status>>,
+    >(
+        &self,
+        credentials: &Credentials,
+        request: T,
+        call: impl Fn(T) -> F,
+    ) -> Result<R, Status> {
+        let has_certificate = credentials.token.is_none() && credentials.common_name.is_some();
+        if has_certificate && self.enabled_auth().is_some() {
+            for _ in 1..CERTIFICATE_ATTEMPTS_MAX {
+                match call(request.clone()).await {
+                    Err(status) if status.message() == Error::AuthOldRevision.text() => {}
+                    result => return result,
+                }
+            }
+        }
+        call(request).await
     }
 
     /// Rejects a request that exceeds the space quota, and raises this member's alarm. It comes

@@ -84,57 +84,14 @@ impl rpc::kv_server::Kv for Service {
             availability::require_log(&request)?;
         }
         let (client, request) = Client::split(request);
-        record_key("range", &request.key, &request.range_end);
-        validate::range_stream(&request)?;
-        if !request.serializable {
-            self.0.read_index().await?;
-        }
-        let identity = self.0.permit_range(&client.credentials, &request).await?;
-
-        // Chunks are to be as large as a request may be (etcd v3.7.4 `v3_server.go` rangeStream).
-        let chunk_bytes = self.0.options.max_request_bytes as u64;
-        let flow = client.flow(&identity, &request.key);
-        let delivery = match validate::is_sorted(&request) {
-            true => RangeDelivery::Buffered,
-            false => RangeDelivery::Streamed { chunk_bytes },
-        };
-        let mut cost = self.estimate(&flow, &request, range_cost(delivery)).await?;
-        // Never small: even a short stream pins storage between its messages.
-        cost.memory_bytes = cost.memory_bytes.max(CHUNK_BYTES + 1);
-        let permit = self.0.admission().admit_read(flow, cost).await?;
-
-        let reader = self.0.reads.reader.clone();
-        let begin = move || timed(|| range_stream::begin(&reader, &request, chunk_bytes));
-        let (first, rest) = permit.read(begin).await??;
-        self.0.require_unchanged_auth(&identity)?;
-
-        let messages = range_stream::messages(self.0.clone(), first, rest, chunk_bytes, &permit);
-        let mut response = Response::new(Box::pin(messages) as Self::RangeStreamStream);
-        response.extensions_mut().insert(permit);
-        Ok(response)
+        let call = |request| self.range_stream_once(&client, request);
+        self.0.repeat_on_auth_change(&client.credentials, request, call).await
     }
 
     async fn put(&self, request: Request<rpc::PutRequest>) -> RpcResult<rpc::PutResponse> {
         let (client, request) = Client::split(request);
-        record_key("put", &request.key, b"");
-        let bytes = apply::put_cost(&request);
-        self.0.check_quota(bytes).await?;
-        validate::put(&request)?;
-        let identity = self.0.identify(&client.credentials).await?;
-        if self.0.is_full() {
-            Box::pin(self.reject_if_full(request.clone())).await?;
-        }
-
-        let flow = client.flow(&identity, &request.key);
-        let previous = estimate::put(&self.0.reads.reader, &request, u64::MAX).unwrap_or_default();
-        let permit = self.0.admission().admit_write(flow, bytes, previous).await?;
-
-        let entry = rpc::InternalRaftRequest { put: Some(request), ..Default::default() };
-        let reply = self.0.propose_by(identity, entry).await?;
-        let Reply::Put(mut response) = reply else { return Err(unexpected(&reply)) };
-
-        self.0.fill(&mut response.header);
-        large_response::buffered(response, permit, client.wants_gzip)
+        let call = |request| self.put_once(&client, request);
+        self.0.repeat_on_auth_change(&client.credentials, request, call).await
     }
 
     async fn delete_range(
@@ -142,20 +99,8 @@ impl rpc::kv_server::Kv for Service {
         request: Request<rpc::DeleteRangeRequest>,
     ) -> RpcResult<rpc::DeleteRangeResponse> {
         let (client, request) = Client::split(request);
-        record_key("delete", &request.key, &request.range_end);
-        validate::delete_range(&request)?;
-        let identity = self.0.identify(&client.credentials).await?;
-
-        let flow = client.flow(&identity, &request.key);
-        let deleted = self.estimate(&flow, &request, estimate::delete_range).await?;
-        let permit = self.0.admission().admit_write(flow, 0, deleted).await?;
-
-        let entry = rpc::InternalRaftRequest { delete_range: Some(request), ..Default::default() };
-        let reply = self.0.propose_by(identity, entry).await?;
-        let Reply::DeleteRange(mut response) = reply else { return Err(unexpected(&reply)) };
-
-        self.0.fill(&mut response.header);
-        large_response::buffered(response, permit, client.wants_gzip)
+        let call = |request| self.delete_range_once(&client, request);
+        self.0.repeat_on_auth_change(&client.credentials, request, call).await
     }
 
     async fn txn(&self, request: Request<rpc::TxnRequest>) -> RpcResult<rpc::TxnResponse> {
@@ -183,8 +128,101 @@ impl rpc::kv_server::Kv for Service {
 }
 
 impl Service {
+    async fn put_once(
+        &self,
+        client: &Client,
+        request: rpc::PutRequest,
+    ) -> RpcResult<rpc::PutResponse> {
+        record_key("put", &request.key, b"");
+        let bytes = apply::put_cost(&request);
+        self.0.check_quota(bytes).await?;
+        validate::put(&request)?;
+        let identity = self.0.identify(&client.credentials).await?;
+        if self.0.is_full() {
+            Box::pin(self.reject_if_full(request.clone())).await?;
+        }
+
+        let flow = client.flow(&identity, &request.key);
+        let previous = estimate::put(&self.0.reads.reader, &request, u64::MAX).unwrap_or_default();
+        let permit = self.0.admission().admit_write(flow, bytes, previous).await?;
+
+        let entry = rpc::InternalRaftRequest { put: Some(request), ..Default::default() };
+        let reply = self.0.propose_by(identity, entry).await?;
+        let Reply::Put(mut response) = reply else { return Err(unexpected(&reply)) };
+
+        self.0.fill(&mut response.header);
+        large_response::buffered(response, permit, client.wants_gzip)
+    }
+
+    async fn delete_range_once(
+        &self,
+        client: &Client,
+        request: rpc::DeleteRangeRequest,
+    ) -> RpcResult<rpc::DeleteRangeResponse> {
+        record_key("delete", &request.key, &request.range_end);
+        validate::delete_range(&request)?;
+        let identity = self.0.identify(&client.credentials).await?;
+
+        let flow = client.flow(&identity, &request.key);
+        let deleted = self.estimate(&flow, &request, estimate::delete_range).await?;
+        let permit = self.0.admission().admit_write(flow, 0, deleted).await?;
+
+        let entry = rpc::InternalRaftRequest { delete_range: Some(request), ..Default::default() };
+        let reply = self.0.propose_by(identity, entry).await?;
+        let Reply::DeleteRange(mut response) = reply else { return Err(unexpected(&reply)) };
+
+        self.0.fill(&mut response.header);
+        large_response::buffered(response, permit, client.wants_gzip)
+    }
+
+    async fn range_stream_once(
+        &self,
+        client: &Client,
+        request: rpc::RangeRequest,
+    ) -> RpcResult<RpcStream<rpc::RangeStreamResponse>> {
+        record_key("range", &request.key, &request.range_end);
+        validate::range_stream(&request)?;
+        if !request.serializable {
+            self.0.read_index().await?;
+        }
+        let identity = self.0.permit_range(&client.credentials, &request).await?;
+
+        // Chunks are to be as large as a request may be (etcd v3.7.4 `v3_server.go` rangeStream).
+        let chunk_bytes = self.0.options.max_request_bytes as u64;
+        let flow = client.flow(&identity, &request.key);
+        let delivery = match validate::is_sorted(&request) {
+            true => RangeDelivery::Buffered,
+            false => RangeDelivery::Streamed { chunk_bytes },
+        };
+        let mut cost = self.estimate(&flow, &request, range_cost(delivery)).await?;
+        // Never small: even a short stream pins storage between its messages.
+        cost.memory_bytes = cost.memory_bytes.max(CHUNK_BYTES + 1);
+        let permit = self.0.admission().admit_read(flow, cost).await?;
+
+        let reader = self.0.reads.reader.clone();
+        let begin = move || timed(|| range_stream::begin(&reader, &request, chunk_bytes));
+        let (first, rest) = permit.read(begin).await??;
+        self.0.require_unchanged_auth(&identity)?;
+
+        let messages = range_stream::messages(self.0.clone(), first, rest, chunk_bytes, &permit);
+        let mut response = Response::new(Box::pin(messages) as RpcStream<_>);
+        response.extensions_mut().insert(permit);
+        Ok(response)
+    }
+
     /// Range up to its response, which the permit covers.
     pub(super) async fn read_range(
+        &self,
+        client: &Client,
+        request: rpc::RangeRequest,
+        delivery: RangeDelivery,
+        read: fn(&Reader, &rpc::RangeRequest) -> Result<Listed, Error>,
+    ) -> Result<(Listed, Permit), Status> {
+        let call = |request| self.read_range_once(client, request, delivery, read);
+        self.0.repeat_on_auth_change(&client.credentials, request, call).await
+    }
+
+    async fn read_range_once(
         &self,
         client: &Client,
         request: rpc::RangeRequest,
@@ -230,6 +268,15 @@ impl Service {
 
     /// Txn up to its response, which the permit covers.
     pub(super) async fn execute_txn(
+        &self,
+        client: &Client,
+        request: rpc::TxnRequest,
+    ) -> Result<(rpc::TxnResponse, Permit), Status> {
+        let call = |request| self.execute_txn_once(client, request);
+        self.0.repeat_on_auth_change(&client.credentials, request, call).await
+    }
+
+    async fn execute_txn_once(
         &self,
         client: &Client,
         request: rpc::TxnRequest,

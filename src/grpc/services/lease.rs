@@ -39,13 +39,17 @@ impl rpc::lease_server::Lease for Service {
         &self,
         request: Request<rpc::LeaseRevokeRequest>,
     ) -> RpcResult<rpc::LeaseRevokeResponse> {
-        let identity = self.0.permit_user(&credentials::of(&request)).await?;
-        let lease_revoke = Some(request.into_inner());
-        let entry = rpc::InternalRaftRequest { lease_revoke, ..Default::default() };
-        let reply = self.0.propose_by(identity, entry).await?;
-        let Reply::LeaseRevoke(mut response) = reply else { return Err(unexpected(&reply)) };
-        self.0.fill(&mut response.header);
-        Ok(Response::new(response))
+        let credentials = &credentials::of(&request);
+        let call = |request| async move {
+            let identity = self.0.permit_user(credentials).await?;
+            let lease_revoke = Some(request);
+            let entry = rpc::InternalRaftRequest { lease_revoke, ..Default::default() };
+            let reply = self.0.propose_by(identity, entry).await?;
+            let Reply::LeaseRevoke(mut response) = reply else { return Err(unexpected(&reply)) };
+            self.0.fill(&mut response.header);
+            Ok(Response::new(response))
+        };
+        self.0.repeat_on_auth_change(credentials, request.into_inner(), call).await
     }
 
     type LeaseKeepAliveStream = RpcStream<rpc::LeaseKeepAliveResponse>;
@@ -64,29 +68,37 @@ impl rpc::lease_server::Lease for Service {
         &self,
         request: Request<rpc::LeaseTimeToLiveRequest>,
     ) -> RpcResult<rpc::LeaseTimeToLiveResponse> {
-        let identity = self.0.permit_user(&credentials::of(&request)).await?;
-        let request @ rpc::LeaseTimeToLiveRequest { id, keys } = request.into_inner();
-        let permitted_at = if keys { self.permit_keys(identity, &[id])? } else { None };
-        let mut response = match self.0.node.lease_time_to_live(request).await {
-            Err(Error::LeaseNotFound) => {
-                rpc::LeaseTimeToLiveResponse { id, ttl: -1, ..Default::default() }
-            }
-            result => result?,
+        let credentials = &credentials::of(&request);
+        let call = |request| async move {
+            let identity = self.0.permit_user(credentials).await?;
+            let request @ rpc::LeaseTimeToLiveRequest { id, keys } = request;
+            let permitted_at = if keys { self.permit_keys(identity, &[id])? } else { None };
+            let mut response = match self.0.node.lease_time_to_live(request).await {
+                Err(Error::LeaseNotFound) => {
+                    rpc::LeaseTimeToLiveResponse { id, ttl: -1, ..Default::default() }
+                }
+                result => result?,
+            };
+            self.require_auth_revision(permitted_at)?;
+            self.0.fill(&mut response.header);
+            Ok(Response::new(response))
         };
-        self.require_auth_revision(permitted_at)?;
-        self.0.fill(&mut response.header);
-        Ok(Response::new(response))
+        self.0.repeat_on_auth_change(credentials, request.into_inner(), call).await
     }
 
     async fn lease_leases(
         &self,
         request: Request<rpc::LeaseLeasesRequest>,
     ) -> RpcResult<rpc::LeaseLeasesResponse> {
-        let ids = self.0.node.leases().await;
-        let identity = self.0.permit_user(&credentials::of(&request)).await?;
-        self.require_auth_revision(self.permit_keys(identity, &ids)?)?;
-        let leases = ids.into_iter().map(|id| rpc::LeaseStatus { id }).collect();
-        Ok(Response::new(rpc::LeaseLeasesResponse { header: self.0.header(), leases }))
+        let credentials = &credentials::of(&request);
+        let call = |_| async move {
+            let ids = self.0.node.leases().await;
+            let identity = self.0.permit_user(credentials).await?;
+            self.require_auth_revision(self.permit_keys(identity, &ids)?)?;
+            let leases = ids.into_iter().map(|id| rpc::LeaseStatus { id }).collect();
+            Ok(Response::new(rpc::LeaseLeasesResponse { header: self.0.header(), leases }))
+        };
+        self.0.repeat_on_auth_change(credentials, request.into_inner(), call).await
     }
 }
 

@@ -59,6 +59,7 @@ mod snapshot;
 mod stats;
 mod system_integration;
 mod tcpproxy;
+mod tls_clients;
 mod top;
 mod traces;
 mod txn_precheck;

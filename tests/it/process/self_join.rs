@@ -374,7 +374,7 @@ async fn self_join_rejects_invalid_flags() {
 }
 
 /// Writes `ca.crt`, and a certificate and key for each of `member` and `root`.
-fn write_certificates(dir: &Path) {
+pub(super) fn write_certificates(dir: &Path) {
     let mut ca = rcgen::CertificateParams::default();
     ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let ca = rcgen::CertifiedIssuer::self_signed(ca, rcgen::KeyPair::generate().unwrap()).unwrap();

@@ -44,6 +44,9 @@ use tokio::task::JoinSet;
 /// A connection that has sent nothing for so long closes when its place is wanted. Until then it
 /// may wait, as in etcd: libraries open some for later.
 pub const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(30);
+/// At a port that serves only TLS it closes after this in any case, since etcd 3.5.33, 3.6.14 and
+/// 3.7.1 (v3.7.4 `client/pkg/transport/listener_tls.go` tlsHandshakeTimeout).
+const TLS_FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A TLS handshake and the checks after it end within this time.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The same for an HTTP/1 connection that waits for a request, or for the rest of its headers. At a
@@ -233,9 +236,11 @@ async fn connection<A: App>(
     held: Held,
 ) {
     let mut stopping = shared.stopping.clone();
+    let is_strict = !shared.options.plain && rusd_base::release::since(33);
+    let timeout = if is_strict { TLS_FIRST_BYTE_TIMEOUT } else { FIRST_BYTE_TIMEOUT };
     let first = tokio::select! {
         _ = stopping.wait_for(|stop| *stop) => return,
-        () = overdue(FIRST_BYTE_TIMEOUT, false) => return,
+        () = overdue(timeout, is_strict) => return,
         first = socket.peek() => first,
     };
     // Nothing or an error: there is no one to tell.
@@ -262,9 +267,9 @@ fn authority_debug() -> bool {
 }
 
 /// Ends when a connection has waited for `after`, at a client port not before its place is wanted.
-async fn overdue(after: Duration, is_peer: bool) {
+async fn overdue(after: Duration, is_strict: bool) {
     tokio::time::sleep(after).await;
-    if !is_peer {
+    if !is_strict {
         connection_limit::wanted().await;
     }
 }
