@@ -10,7 +10,7 @@ import (
 )
 
 // newest are the releases of etcd that stand for their minor versions.
-var newest = map[string]string{"3.5": "3.5.36", "3.6": "3.6.17", "3.7": "3.7.4"}
+var newest = map[string]string{"3.5": "3.5.37", "3.6": "3.6.18", "3.7": "3.7.5"}
 
 // BuildEtcd builds the newest etcd of a minor version into a directory, unless it is there.
 func BuildEtcd(bin, minor string) (path string) {

@@ -62,7 +62,7 @@ pub struct Minor {
 static MINORS: [Minor; 3] = [
     Minor {
         number: 5,
-        newest_patch: 36,
+        newest_patch: 37,
         fixes: &[],
         has_gates: false,
         has_v2: true,
@@ -85,8 +85,8 @@ static MINORS: [Minor; 3] = [
     },
     Minor {
         number: 6,
-        newest_patch: 17,
-        fixes: &[(14, 36), (12, 32), (11, 30), (9, 28), (6, 24), (0, 21)],
+        newest_patch: 18,
+        fixes: &[(18, 37), (14, 36), (12, 32), (11, 30), (9, 28), (6, 24), (0, 21)],
         has_gates: true,
         has_v2: false,
         has_online_downgrade: true,
@@ -108,8 +108,8 @@ static MINORS: [Minor; 3] = [
     },
     Minor {
         number: 7,
-        newest_patch: 4,
-        fixes: &[(1, 36), (0, 32)],
+        newest_patch: 5,
+        fixes: &[(5, 37), (1, 36), (0, 32)],
         has_gates: true,
         has_v2: false,
         has_online_downgrade: true,
@@ -168,7 +168,8 @@ impl Default for Release {
 }
 
 impl Release {
-    /// Reads `3.6.N`, or `3.6` for the newest.
+    /// Reads `3.6.N`, or `3.6` for the newest. A patch that is newer than the newest known one
+    /// keeps its name, and gets that one's rules.
     pub fn parse(text: &str) -> Result<Release, String> {
         let found = MINORS.iter().find_map(|minor| {
             let rest = text.strip_prefix(&format!("3.{}", minor.number))?;
@@ -176,23 +177,20 @@ impl Release {
                 None if rest.is_empty() => minor.newest_patch,
                 patch => patch?.parse().ok()?,
             };
-            (patch <= minor.newest_patch).then_some((minor, patch))
+            Some((minor, patch))
         });
         let release = found.map(|(minor, patch)| Release {
             name: format!("3.{}.{patch}", minor.number),
             minor,
-            fixes: minor.fixes_of(patch),
+            fixes: minor.fixes_of(minor.newest_patch.min(patch)),
         });
         // A sign or a leading zero is read as a number, too.
         let exact = |release: &Release| release.name.starts_with(text);
         release.filter(exact).ok_or_else(|| {
-            let known = MINORS.iter().map(|Minor { number, newest_patch, .. }| {
-                format!("3.{number}, 3.{number}.0 to 3.{number}.{newest_patch}")
-            });
-            let known: Vec<String> = known.collect();
+            let known = Vec::from_iter(minor_names()).join(", ");
             format!(
-                "{text:?} is no release of etcd that this server can be: it must be {}",
-                known.join("; ")
+                "{text:?} is no release of etcd that this server can be: it must be one of \
+                 {known}, with or without a patch number"
             )
         })
     }
@@ -204,6 +202,14 @@ impl Release {
 
     pub fn minor(&self) -> &'static Minor {
         self.minor
+    }
+
+    /// The newest known release of its minor version, if this one is newer.
+    #[doc(hidden)]
+    pub fn newest_known(&self) -> Option<String> {
+        let Minor { number, newest_patch, .. } = self.minor;
+        let patch: u32 = self.name.rsplit('.').next()?.parse().ok()?;
+        (patch > *newest_patch).then(|| format!("3.{number}.{newest_patch}"))
     }
 
     /// Makes it the release of this process; the first call counts.
@@ -218,6 +224,12 @@ impl Minor {
         let since = self.fixes.iter().find(|(since, _)| patch >= *since);
         since.map_or(patch, |(_, fixes)| *fixes)
     }
+}
+
+/// The minor versions that this server can be, such as `3.5`, the oldest first.
+#[doc(hidden)]
+pub fn minor_names() -> impl Iterator<Item = String> {
+    MINORS.iter().map(|minor| format!("3.{}", minor.number))
 }
 
 fn release() -> &'static Release {
@@ -300,15 +312,21 @@ mod tests {
     #[test]
     fn releases_by_name() {
         let name = |text: &str| Release::parse(text).map(|release| release.name().to_owned());
-        assert_eq!(name("3.5").as_deref(), Ok("3.5.36"));
+        assert_eq!(name("3.5").as_deref(), Ok("3.5.37"));
         assert_eq!(name("3.5.0").as_deref(), Ok("3.5.0"));
         assert_eq!(name("3.5.24").as_deref(), Ok("3.5.24"));
-        assert_eq!(name("3.6").as_deref(), Ok("3.6.17"));
+        assert_eq!(name("3.6").as_deref(), Ok("3.6.18"));
         assert_eq!(name("3.7.1").as_deref(), Ok("3.7.1"));
-        for wrong in ["", "3", "3.5.", "3.5.37", "3.5.+1", "3.5.01", "3.8.1", "v3.5.1", "3.50"] {
+        for wrong in ["", "3", "3.5.", "3.5.x", "3.5.+1", "3.5.01", "3.8.1", "v3.5.1", "3.50"] {
             assert!(name(wrong).unwrap_err().contains("no release of etcd"), "{wrong}");
         }
-        assert!(name("3.5.99").is_err() && super::name() == DEFAULT);
+        for (text, known) in [("3.5.99", Some("3.5.37")), ("3.7.6", Some("3.7.5")), ("3.7.5", None)]
+        {
+            let release = Release::parse(text).unwrap();
+            assert_eq!((release.name(), release.fixes), (text, 37));
+            assert_eq!(release.newest_known().as_deref(), known);
+        }
+        assert_eq!(super::name(), DEFAULT);
         assert!(since(17) && !since(18));
     }
 }

@@ -204,7 +204,10 @@ fn own() -> Version {
 
 fn refusal(why: &str, cluster: &str, target: &str, fits: Option<Version>) -> String {
     let fits = fits.map_or(String::new(), |Version { major, minor }| {
-        format!("; --etcd-version={major}.{minor} would fit")
+        format!(
+            "; --etcd-version={major}.{minor} would fit. Beside etcd members, name their exact \
+             release: `etcdctl endpoint status` and their /version show it"
+        )
     });
     format!(
         "{why} (determined-cluster-version: {cluster}, target-cluster-version: {target}, \

@@ -73,6 +73,11 @@ pub fn parse_with_self_join(
         Ok((mut config, self_join)) => {
             notes.push(running(args));
             notes.push(startup_log::identity(&config));
+            notes.extend(config.release.newest_known().map(|known| {
+                Note::warn("this rusd does not know the etcd release: using the newest known rules")
+                    .text("etcd-version", config.release.name())
+                    .text("newest-known-version", &known)
+            }));
             config.startup_notes = notes;
             (ServerCommand::Serve(Box::new(config)), self_join)
         }

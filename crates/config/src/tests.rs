@@ -547,10 +547,10 @@ fn cli_release() {
         other => panic!("{other:?}"),
     };
     assert_eq!(release(&[], &[]), "3.5.17");
-    assert_eq!(release(&[], &env), "3.5.36");
+    assert_eq!(release(&[], &env), "3.5.37");
     assert_eq!(release(&["--etcd-version=3.5.24"], &env), "3.5.24");
     let ServerCommand::Print(text) = run(&["--version"], &env) else { panic!() };
-    assert!(text.starts_with("etcd Version: 3.5.36\n"), "{text}");
+    assert!(text.starts_with("etcd Version: 3.5.37\n"), "{text}");
     let (stderr, code) = fails(run(&["--etcd-version=3.8.1"], &[]));
     assert!(code == 1 && stderr.contains("no release of etcd"), "{stderr}");
 }

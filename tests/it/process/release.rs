@@ -7,7 +7,7 @@ use rusd::pb::etcdserverpb::watch_request::RequestUnion;
 #[tokio::test]
 async fn the_newest_release() {
     let member = single_with(&["--etcd-version=3.5"], "").await;
-    assert_eq!(member.status().await.version, "3.5.36");
+    assert_eq!(member.status().await.version, "3.5.37");
 
     let text = member.page("GET /readyz?verbose").await.unwrap();
     assert!(text.contains("[+]non_learner ok"), "{text}");
@@ -34,7 +34,7 @@ async fn members_that_go_by_other_rules_are_warned_of() {
     let mut members = members(2, &[]);
     members[1].more("--etcd-version", "3.5");
     let members = start(members, "").await;
-    members[0].logged("\"remote-peer-server-version\":\"3.5.36\"").await;
+    members[0].logged("\"remote-peer-server-version\":\"3.5.37\"").await;
     members[1].logged("\"remote-peer-server-version\":\"3.5.17\"").await;
 }
 
@@ -54,8 +54,8 @@ async fn up_to_3_7_and_down_again() {
     let mut member = single_with(&["--downgrade-check-time=1s"], "").await;
     member.put("a", "1").await.unwrap();
     for (flag, told) in [
-        ("3.6", ["3.6.17", "3.6.0", "3.6.0", "3.6.0"]),
-        ("3.7", ["3.7.4", "3.7.0", "3.7.0", "3.7.0"]),
+        ("3.6", ["3.6.18", "3.6.0", "3.6.0", "3.6.0"]),
+        ("3.7", ["3.7.5", "3.7.0", "3.7.0", "3.7.0"]),
     ] {
         member.kill();
         member.more("--etcd-version", flag);
@@ -64,8 +64,8 @@ async fn up_to_3_7_and_down_again() {
     }
     let over = "the cluster has been downgraded";
     for (ended, (target, own, told)) in [
-        ("3.6", "3.7.4", ["3.6.17", "3.6.0", "3.6.0", "3.6.0"]),
-        ("3.5", "3.6.17", ["3.5.17", "3.5.0", "", ""]),
+        ("3.6", "3.7.5", ["3.6.18", "3.6.0", "3.6.0", "3.6.0"]),
+        ("3.5", "3.6.18", ["3.5.17", "3.5.0", "", ""]),
     ]
     .into_iter()
     .enumerate()
