@@ -25,7 +25,7 @@ export RUST_TEST_THREADS
 .PHONY: help build release packages installs operations chart kubelet readme-test minimum-rust \
 	check test test-ignored unit it sim e2e diff deploy-test \
 	kill mixed chaos swap-test random-ops versus power-cut e2e-run e2e-short clients patroni kubernetes kubernetes-storage \
-	incidents inspection-test bench fuzz cluster run fmt lint fix release-check verify clean ci field door judge judges
+	incidents inspection-test bench fuzz cluster run fmt lint fix release-check upstream verify clean ci field door judge judges
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -175,6 +175,11 @@ fix: ## Apply clippy's suggestions and format
 release-check: ## Everything that a release needs, on the packaged build; resumable, as root: ARGS=--list, "--only REGEX", --publish
 	cd e2e && go build -o bin/release ./release
 	e2e/bin/release $(ARGS)
+
+upstream: ## etcd's newest releases, pre-releases included: what they add, and rusd against each: ARGS="--only 3.7"
+	$(if $(RUSD_BIN),,cargo build --locked --profile quick)
+	cd e2e && go build -o bin/upstream ./upstream
+	e2e/bin/upstream --rusd "$(or $(RUSD_BIN),$${CARGO_TARGET_DIR:-target}/quick/rusd)" $(ARGS)
 
 verify: lint test ## What to run before a push: lint and test
 

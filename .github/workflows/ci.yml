@@ -87,3 +87,23 @@ jobs:
             e2e/out/release/*/*.json
             e2e/out/release/*/*.log
           if-no-files-found: ignore
+
+  upstream:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version: "1.26"
+          cache-dependency-path: e2e/go.sum
+      - name: Rust
+        run: |
+          rustup toolchain install 1.95 --profile minimal
+          rustup default 1.95
+      - name: etcd's newest releases
+        run: make upstream
+        env:
+          # A new etcd may need a newer Go.
+          GOTOOLCHAIN: auto

@@ -18,9 +18,25 @@ func BuildEtcd(bin, minor string) (path string) {
 	if !known {
 		step.Failf("no release of etcd %s is known", minor)
 	}
-	path = filepath.Join(bin, "etcd-"+version)
-	BuildProgram(path, "go.etcd.io/etcd/server/v3@v"+version, "")
+	return BuildRelease(bin, version)
+}
+
+// BuildRelease builds a release of etcd, such as 3.7.1, into a directory, unless it is there.
+func BuildRelease(bin, release string) (path string) {
+	path = filepath.Join(bin, "etcd-"+release)
+	BuildProgram(path, "go.etcd.io/etcd/server/v3@v"+release, "")
 	return path
+}
+
+// KnownRelease returns the newest release of a minor version that rusd knows. If it does not emulate that minor version,
+// it returns the newest of all.
+func KnownRelease(minor string) (release string, isEmulated bool) {
+	if release, isEmulated = newest[minor]; !isEmulated {
+		for _, known := range newest {
+			release = max(release, known)
+		}
+	}
+	return release, isEmulated
 }
 
 // BuildProgram builds a package of a Go module into path, unless it is there. Each has a module of its own, since one
