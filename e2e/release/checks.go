@@ -18,7 +18,35 @@ type check struct {
 	suite string
 	// benchmarks is set if the script leaves a benchmark page in $OUT/NAME.
 	benchmarks bool
+	// files are patterns of the files that concern only this check, and others that list them too. See inputs.go.
+	files []string
+	// readsAllFiles is set if it also depends on the files of all other checks.
+	readsAllFiles bool
 }
+
+// with returns the check with these files.
+func (c check) with(files ...string) check {
+	c.files = files
+	return c
+}
+
+// judged returns the patterns of some packages of e2e/judge.
+func judged(packages string) (files []string) {
+	for _, name := range strings.Fields(packages) {
+		files = append(files, "e2e/judge/"+name+"/")
+	}
+	return files
+}
+
+// The files that several checks share.
+var (
+	suiteFiles   = []string{"e2e/suite/", "e2e/ledger"}
+	faultFiles   = []string{"e2e/robustness/"}
+	packageTests = []string{"packages/test/", "docs/operations/"}
+	shortFiles   = judged(`differential/randomcalls differential/locks differential/watch differential/permissions
+		differential/jsongateway differential/v2api differential/http1 differential/ports operations/du operations/top
+		operations/pprof operations/dashboard faults/badinput faults/kill faults/binaryswap`)
+)
 
 // buildCheck makes the packages, and takes $PROGRAM out of the tar archive. All other checks wait for it.
 var buildCheck = check{name: "packages", script: `rm -rf target/packages
@@ -45,14 +73,14 @@ func suiteChecks(minor string) []check {
 	}
 	onEtcd := fmt.Sprintf(`"$OUT/%s.json"`, baselineName(minor))
 	return []check{
-		{name: baselineName(minor), script: fmt.Sprintf("%[1]s --against etcd --report %[2]s || (($? == 1))\ntest -s %[2]s", run, onEtcd)},
-		{name: "suite-" + minor, suite: minor, script: fmt.Sprintf(`%s --binary "$PROGRAM" --baseline %s --report "$OUT/suite-%s.json"`, run, onEtcd, minor)},
+		{name: baselineName(minor), files: suiteFiles, script: fmt.Sprintf("%[1]s --against etcd --report %[2]s || (($? == 1))\ntest -s %[2]s", run, onEtcd)},
+		{name: "suite-" + minor, suite: minor, files: suiteFiles, script: fmt.Sprintf(`%s --binary "$PROGRAM" --baseline %s --report "$OUT/suite-%s.json"`, run, onEtcd, minor)},
 	}
 }
 
 // benchmarkCheck measures some cases of the benchmark page beside etcd.
 func benchmarkCheck(name, options string) check {
-	return check{name: name, benchmarks: true, script: fmt.Sprintf(`scripts/bench.sh --full %s --seconds 30 --kills 5 --page "$OUT/%s" \
+	return check{name: name, benchmarks: true, files: []string{"e2e/bench/"}, script: fmt.Sprintf(`scripts/bench.sh --full %s --seconds 30 --kills 5 --page "$OUT/%s" \
   --binary "$PROGRAM" --commit "${COMMIT:0:10}" --build "make packages"`, options, name)}
 }
 
@@ -65,37 +93,37 @@ func e2eCheck(name string, commands ...string) check {
 // need failpoints or the source build the same commit again.
 var checks = slices.Concat([]check{
 	buildCheck,
-	{name: "lint-and-test", script: "scripts/setup.sh verify\nmake test-ignored"},
-	{name: "minimum-rust", script: "make minimum-rust"},
-	{name: "old-formats", script: `RUSD_IT_BINARY=$PROGRAM make it RUN=formats::
+	{name: "lint-and-test", readsAllFiles: true, files: []string{"*.md", "e2e/docs/", "e2e/release/", "e2e/upstream/", "tests/"}, script: "scripts/setup.sh verify\nmake test-ignored"},
+	{name: "minimum-rust", files: []string{"tests/"}, script: "make minimum-rust"},
+	{name: "old-formats", files: []string{"tests/it/"}, script: `RUSD_IT_BINARY=$PROGRAM make it RUN=formats::
 "$PROGRAM" history show --from testdata/history-1 --at latest 2>&1 | grep "revision 4"`},
 }, suiteChecks("3.5"), suiteChecks("3.6"), suiteChecks("3.7"), []check{
-	{name: "short-tests", script: "scripts/setup.sh e2e-short"},
-	{name: "crashes", script: "make kill swap-test mixed"},
-	{name: "linearizability", script: "scripts/setup.sh chaos"},
-	{name: "corrupt-stores", script: "env -u RUSD_BIN make e2e-run NAME=heal"},
-	{name: "simulation", script: "for first in 1 1000000 2000000 3000000 4000000; do make sim SEED=$first SEEDS=2000; done"},
+	{name: "short-tests", files: shortFiles, script: "scripts/setup.sh e2e-short"},
+	{name: "crashes", files: judged("faults/kill faults/binaryswap operations/mixedcluster"), script: "make kill swap-test mixed"},
+	{name: "linearizability", files: faultFiles, script: "scripts/setup.sh chaos"},
+	{name: "corrupt-stores", files: judged("faults/storerepair"), script: "env -u RUSD_BIN make e2e-run NAME=heal"},
+	{name: "simulation", files: []string{"tests/sim/"}, script: "for first in 1 1000000 2000000 3000000 4000000; do make sim SEED=$first SEEDS=2000; done"},
 	{name: "fuzzing", script: "make fuzz SECONDS=60"},
-	{name: "versus-etcd", script: "scripts/setup.sh versus SEEDS=200"},
-	{name: "random-operations", script: `scripts/setup.sh random-ops SEEDS=200 ARGS="--jobs 8"`},
-	{name: "power-cuts", script: "scripts/setup.sh power-cut"},
-	{name: "memory-limit", script: "make e2e-run NAME=memory"},
-	e2eCheck("damaged-files", "damage", "grown"),
-	e2eCheck("migrations", "import", "check", "upgrade"),
-	e2eCheck("membership", "join", "behind", "discovery", "authority"),
-	e2eCheck("backups", "snapshot", "offline", "history"),
-	e2eCheck("load", "crowd", "leases", "lease-writes", "shares", "watchload"),
-	e2eCheck("soak", "soak"),
-	e2eCheck("no-maintenance", "no-maintenance"),
-	{name: "incidents", script: "env -u RUSD_BIN make incidents"},
-	{name: "kubernetes", script: "make kubernetes kubernetes-storage"},
-	{name: "client-libraries", script: "scripts/setup.sh clients"},
-	{name: "deployments", script: "make deploy-test"},
-	{name: "installs", script: "scripts/setup.sh installs"},
-	{name: "manual", script: "scripts/setup.sh operations"},
-	{name: "chart", script: `scripts/setup.sh chart
+	{name: "versus-etcd", files: faultFiles, script: "scripts/setup.sh versus SEEDS=200"},
+	{name: "random-operations", files: faultFiles, script: `scripts/setup.sh random-ops SEEDS=200 ARGS="--jobs 8"`},
+	{name: "power-cuts", files: judged("faults/powercut"), script: "scripts/setup.sh power-cut"},
+	{name: "memory-limit", files: judged("load/memory"), script: "make e2e-run NAME=memory"},
+	e2eCheck("damaged-files", "damage", "grown").with(judged("faults/filedamage differential/bboltfile")...),
+	e2eCheck("migrations", "import", "check", "upgrade").with(judged("operations/takeover differential/upgradecheck operations/upgrade")...),
+	e2eCheck("membership", "join", "behind", "discovery", "authority").with(judged("operations/join operations/catchup differential/discovery operations/carotation")...),
+	e2eCheck("backups", "snapshot", "offline", "history").with(judged("operations/snapshot operations/offlinetools operations/history")...),
+	e2eCheck("load", "crowd", "leases", "lease-writes", "shares", "watchload").with(judged("load/manyclients load/leases load/fairness load/watchload")...),
+	e2eCheck("soak", "soak").with(judged("load/soak")...),
+	e2eCheck("no-maintenance", "no-maintenance").with(judged("load/k8sload")...),
+	{name: "incidents", files: judged("operations/incidents"), script: "env -u RUSD_BIN make incidents"},
+	{name: "kubernetes", files: append(judged("operations/kubernetes operations/history"), "e2e/k8sstorage/"), script: "make kubernetes kubernetes-storage"},
+	{name: "client-libraries", files: []string{"e2e/clients/"}, script: "scripts/setup.sh clients"},
+	{name: "deployments", files: []string{"e2e/field/"}, script: "make deploy-test"},
+	{name: "installs", files: packageTests, script: "scripts/setup.sh installs"},
+	{name: "manual", files: packageTests, script: "scripts/setup.sh operations"},
+	{name: "chart", files: packageTests, script: `scripts/setup.sh chart
 scripts/setup.sh kubelet PROGRAM="$PROGRAM"`},
-	{name: "readme", script: "scripts/setup.sh readme-test"},
+	{name: "readme", files: []string{"packages/test/"}, script: "scripts/setup.sh readme-test"},
 	benchmarkCheck("benchmarks", "--only-headlines --rounds 3"),
 	benchmarkCheck("other-benchmarks", "--skip-headlines --rounds 1"),
 })

@@ -1,4 +1,4 @@
-// Command release runs everything that a release needs on the packaged build of one commit. It can be stopped and resumed,
+// Command release runs everything that a release needs on the packaged build of one server. It can be stopped and resumed,
 // and writes one result file, from which the tables of the README and the testing page are made.
 package main
 
@@ -41,7 +41,7 @@ func run() {
 	if !slices.ContainsFunc(checks, func(c check) bool { return wanted.MatchString(c.name) }) {
 		step.Failf("no check matches %q; see --list", *only)
 	}
-	selected := slices.DeleteFunc(partOf(checks, *part), func(c check) bool { return c != buildCheck && !wanted.MatchString(c.name) })
+	selected := slices.DeleteFunc(partOf(checks, *part), func(c check) bool { return c.name != buildCheck.name && !wanted.MatchString(c.name) })
 	if *list {
 		for _, c := range selected {
 			fmt.Printf("%s\n    %s\n", c.name, strings.ReplaceAll(c.script, "\n", "\n    "))
@@ -61,7 +61,7 @@ func run() {
 	if repository := step.Get(filepath.Abs(*root)); *continues {
 		r = continuingRunner(repository, checks)
 	} else {
-		r = newRunner(repository)
+		r = newRunner(repository, checks)
 	}
 	r.runAll(ctx, selected)
 	fmt.Printf("%d of %d checks have passed: %s\n", len(checks)-len(r.record.pending(checks)), len(checks), r.recordPath())

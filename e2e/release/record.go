@@ -9,7 +9,10 @@ import (
 
 // record is the result file. It is rewritten after each check, so a run that was stopped goes on from it.
 type record struct {
+	// Commit is that of the packaged server. Later ones may have changed the files of single checks.
 	Commit string `json:"commit"`
+	// Inputs is the digest of what all checks depend on.
+	Inputs string `json:"inputs"`
 	// ProgramSHA256 and Cores describe the packaged server and the machine of the latest run.
 	ProgramSHA256 string             `json:"program_sha256"`
 	Cores         int                `json:"cores"`
@@ -20,7 +23,9 @@ type record struct {
 type outcome struct {
 	Passed  bool `json:"passed"`
 	Seconds int  `json:"seconds"`
-	// Failures counts all failed runs on this commit, so that repeating a check hides nothing.
+	// Inputs is the digest of what this run depended on.
+	Inputs string `json:"inputs"`
+	// Failures counts all failed runs on this server, so that repeating a check hides nothing.
 	Failures int `json:"failures,omitempty"`
 	// ProgramSHA256 and Cores are those of this run. They can differ between checks after --continue, since a
 	// profile-guided build is not reproducible.
@@ -60,7 +65,16 @@ func (r *record) pending(all []check) (names []string) {
 	return names
 }
 
-// adopt takes from a published record of the same commit the outcomes of the checks that have not passed here. It leaves
+// void marks the checks whose inputs have changed as not passed.
+func (r *record) void(current inputs) {
+	for name, last := range r.Checks {
+		if last.Inputs != current.ofCheck[name] {
+			r.Checks[name] = outcome{Failures: last.Failures}
+		}
+	}
+}
+
+// adopt takes from a published record of the same server the outcomes of the checks that have not passed here. It leaves
 // out the build and the baselines of suites that have yet to pass, since later checks need their files.
 func (r *record) adopt(published record, all []check) {
 	needed := map[string]bool{all[0].name: true}

@@ -39,7 +39,7 @@ func repository(t *testing.T) string {
 
 func play(t *testing.T, ctx context.Context, root string, all []check, wantPending ...string) *runner {
 	t.Helper()
-	r := newRunner(root)
+	r := newRunner(root, all)
 	r.runAll(ctx, all)
 	if pending := r.record.pending(all); !slices.Equal(pending, wantPending) {
 		t.Fatalf("pending are %v, want %v", pending, wantPending)
@@ -60,17 +60,51 @@ func TestRunResumesAndRemembersFailures(t *testing.T) {
 	}
 }
 
-func TestResultsHoldForOneCommitAndOneProgram(t *testing.T) {
-	for _, change := range []string{commitAll, "echo other | tee e2e/out/release/*/rusd"} {
+func TestResultsHoldForOneServerAndOneProgram(t *testing.T) {
+	for _, change := range []string{"touch unlisted && " + commitAll, "echo other | tee e2e/out/release/*/rusd"} {
 		root := repository(t)
 		play(t, context.Background(), root, []check{build})
 		shell(t, root, change)
-		if kept := newRunner(root).record.Checks; len(kept) > 0 {
+		if kept := newRunner(root, []check{build}).record.Checks; len(kept) > 0 {
 			t.Errorf("after %q: %v", change, kept)
 		}
 		shell(t, root, "echo >>README.md")
-		if step.Try(func() { newRunner(root) }) == nil {
+		if step.Try(func() { newRunner(root, []check{build}) }) == nil {
 			t.Error("changed files were accepted")
+		}
+	}
+}
+
+func TestAChangedTestRepeatsOnlyItsCheck(t *testing.T) {
+	root := repository(t)
+	all := []check{build, {name: "a", files: []string{"a/"}}, {name: "b", files: []string{"*.go"}}, {name: "lint", readsAllFiles: true}}
+	for _, c := range []struct{ change, pending string }{
+		{"echo >>README.md", ""}, {"mkdir a && touch a/test", "a lint"}, {"touch a/b.go", "a b lint"}, {"touch main.rs", "build a b lint"},
+	} {
+		play(t, context.Background(), root, all).publish(all)
+		shell(t, root, c.change+" && "+commitAll)
+		if pending := strings.Join(newRunner(root, all).record.pending(all), " "); pending != c.pending {
+			t.Errorf("after %q, pending are %q, want %q", c.change, pending, c.pending)
+		}
+	}
+}
+
+// A check would otherwise keep its result although a package that it imports has changed.
+func TestChecksListThePackagesThatTheyImport(t *testing.T) {
+	packages := shell(t, "..", `go list -f '{{.ImportPath}} {{join .Deps " "}}' ./judge/... ./robustness/... ./bench/... ./suite/...`)
+	for _, line := range strings.Split(strings.TrimSpace(packages), "\n") {
+		var files []string
+		for _, name := range strings.Fields(line) {
+			if dir, isOurs := strings.CutPrefix(name, "rusd/"); isOurs {
+				files = append(files, dir+"/file.go")
+			}
+		}
+		for _, c := range checks {
+			for _, imported := range files[1:] {
+				if c.lists(files[0]) && !c.lists(imported) && !isShared(imported, checks) {
+					t.Errorf("%s lists %s, but not %s", c.name, files[0], imported)
+				}
+			}
 		}
 	}
 }
@@ -87,7 +121,7 @@ func TestAStoppedCheckIsNoFailure(t *testing.T) {
 		harness.Poll(time.Minute, func() error { return os.Remove(started) })
 	}()
 	play(t, ctx, root, []check{build, {name: "long", script: "touch " + started + "; sleep 100"}}, "long")
-	if kept := newRunner(root).record.Checks; len(kept) != 1 {
+	if kept := newRunner(root, []check{build}).record.Checks; len(kept) != 1 {
 		t.Errorf("%v", kept)
 	}
 }

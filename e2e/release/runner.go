@@ -26,52 +26,57 @@ const (
 // runner runs checks on the commit that is checked out in root.
 type runner struct {
 	root string
-	// head is the commit that is checked out. After --continue it is the record's commit plus its published results.
-	head string
+	// head is the commit that is checked out.
+	head   string
+	inputs inputs
 	// out has the result file, the packaged server and a log for each check.
 	out    string
 	record record
 }
 
 // checkedOut returns a runner without a record, and fails if the files differ from the commit that is checked out.
-func checkedOut(root string) *runner {
+func checkedOut(root string, all []check) *runner {
 	r := &runner{root: root}
 	r.head = r.cleanCommit()
+	r.inputs = r.readInputs(all)
 	return r
 }
 
-// newRunner goes on from the results of an earlier run on the same commit, if the program that it tested is still there.
-func newRunner(root string) *runner {
-	r := checkedOut(root)
+// newRunner goes on from the results of an earlier run with the same inputs, if the program that it tested is still there.
+func newRunner(root string, all []check) *runner {
+	r := checkedOut(root, all)
 	r.open(r.head)
 	return r
 }
 
-// continuingRunner goes on from the published results, which may come from another machine. It fails if anything but
-// those results has changed since the commit that they are of.
+// continuingRunner goes on from the published results, which may come from another machine. It fails if anything has
+// changed that all checks depend on.
 func continuingRunner(root string, all []check) *runner {
-	r := checkedOut(root)
+	r := checkedOut(root, all)
 	var published record
 	readJSON(filepath.Join(root, publishedRecord), &published)
-	changed := strings.Fields(r.git("diff", "--name-only", "--no-renames", published.Commit, r.head, "--"))
-	if others := slices.DeleteFunc(changed, isPublished); len(others) > 0 {
-		step.Failf("cannot continue the check of %.10s, since these files have changed: %s", published.Commit, strings.Join(others, ", "))
+	if published.Inputs != r.inputs.shared {
+		changed := strings.Fields(r.git("diff", "--name-only", "--no-renames", published.Commit, r.head, "--"))
+		shared := slices.DeleteFunc(changed, func(path string) bool { return !isShared(path, all) })
+		step.Failf("cannot continue the check of %.10s, since the toolchain or these files have changed: %v", published.Commit, shared)
 	}
+	published.void(r.inputs)
 	r.open(published.Commit)
 	r.record.adopt(published, all)
 	return r
 }
 
-// open reads this machine's record of a commit, or begins one.
+// open reads this machine's record of the shared inputs, or begins one for a commit.
 func (r *runner) open(commit string) {
-	r.out = filepath.Join(r.root, "e2e", "out", "release", commit)
+	r.out = filepath.Join(r.root, "e2e", "out", "release", r.inputs.shared)
 	step.Must(os.MkdirAll(r.out, 0o755))
 	if _, err := os.Stat(r.recordPath()); err == nil {
 		readJSON(r.recordPath(), &r.record)
 	}
-	if r.record.Commit != commit || r.record.ProgramSHA256 != r.programDigest() {
-		r.record = record{Commit: commit, Cores: runtime.NumCPU(), Checks: map[string]outcome{}}
+	if r.record.Inputs != r.inputs.shared || r.record.ProgramSHA256 != r.programDigest() {
+		r.record = record{Commit: commit, Inputs: r.inputs.shared, Cores: runtime.NumCPU(), Checks: map[string]outcome{}}
 	}
+	r.record.void(r.inputs)
 }
 
 func (r *runner) recordPath() string { return filepath.Join(r.out, "result.json") }
@@ -138,7 +143,7 @@ func (r *runner) run(ctx context.Context, c check) {
 
 	result := outcome{
 		Passed: err == nil, Seconds: int(time.Since(began).Seconds()), Failures: r.record.Checks[c.name].Failures,
-		ProgramSHA256: r.programDigest(), Cores: runtime.NumCPU(),
+		Inputs: r.inputs.ofCheck[c.name], ProgramSHA256: r.programDigest(), Cores: runtime.NumCPU(),
 	}
 	if err != nil {
 		result.Failures++
