@@ -132,7 +132,7 @@ clients: ## Client libraries of Python, Node and Java on etcd and on rusd: NAME=
 patroni: ## PostgreSQL under Patroni on rusd, with kills and faulty disks: ARGS="--api etcd", as root
 	scripts/patroni.sh $(ARGS)
 
-kubernetes: ## API servers of Kubernetes on rusd, with kills: ARGS="--only 1.37"; builds them first, which takes long
+kubernetes: ## API servers of Kubernetes on rusd, with kills and runaway clients: ARGS="--only 1.37" or "--only runaway"; builds them first, which takes long
 	scripts/judge.sh kubernetes $(ARGS)
 
 kubernetes-storage: ## Kubernetes' own storage tests on rusd: ARGS="--only Watch"; builds them first

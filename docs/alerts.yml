@@ -33,6 +33,20 @@ groups:
       - alert: EtcdFilesNearlyUsed
         expr: process_open_fds{job="etcd"} / process_max_fds{job="etcd"} > 0.8
         for: 10m
+      - alert: EtcdPrefixQuotaNearlyUsed
+        expr: >-
+          max by (job, mode, prefix) (
+          rusd_prefix_quota_used_bytes{job="etcd"} > 0.9 * rusd_prefix_quota_limit_bytes{job="etcd"}
+          or rusd_prefix_quota_used_keys{job="etcd"} > 0.9 * rusd_prefix_quota_limit_keys{job="etcd"})
+      - alert: EtcdPrefixQuotaRefuses
+        # A series begins with its first refusals, which increase() does not see.
+        expr: >-
+          sum by (job, mode, prefix) (
+          rusd_prefix_quota_refusals_total{job="etcd"}
+          unless rusd_prefix_quota_refusals_total{job="etcd"} == rusd_prefix_quota_refusals_total{job="etcd"} offset 10m)
+      - alert: EtcdPrefixQuotaFileRejected
+        expr: rusd_prefix_quota_reload_failed{job="etcd"} == 1
+        for: 5m
       - alert: EtcdMemoryShort
         expr: sum by (job, instance) (increase(rusd_memory_refusals_total{job="etcd"}[15m])) > 0
       - alert: EtcdStoresDiffer

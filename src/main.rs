@@ -1,6 +1,6 @@
 //! The daemon: parse, run, exit code.
 
-use rusd_config::self_join::SelfJoinConfig;
+use rusd_config::parse::Extensions;
 use rusd_tools::{Command, Invocation, check};
 use std::io::Write as _;
 
@@ -10,13 +10,13 @@ use std::io::Write as _;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Parses the command line. Only the server has no word before its flags.
-fn parse(args: &[String], env: &[(String, String)]) -> (Invocation, Option<SelfJoinConfig>) {
+fn parse(args: &[String], env: &[(String, String)]) -> (Invocation, Extensions) {
     let default_host = &rusd::node::default_host::find;
     if args.get(1).is_some_and(|word| !word.starts_with('-')) {
-        return (Invocation::parse(args, env, default_host), None);
+        return (Invocation::parse(args, env, default_host), Extensions::default());
     }
-    let (command, self_join) = rusd_config::parse::parse_with_self_join(args, env, default_host);
-    (Invocation::Command(Box::new(command.into())), self_join)
+    let (command, extensions) = rusd_config::parse::parse_with_extensions(args, env, default_host);
+    (Invocation::Command(Box::new(command.into())), extensions)
 }
 
 fn main() {
@@ -25,16 +25,16 @@ fn main() {
     let env: Vec<(String, String)> = std::env::vars_os()
         .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
         .collect();
-    let (invocation, self_join) = parse(&args, &env);
+    let (invocation, extensions) = parse(&args, &env);
     let code = match invocation {
-        Invocation::Command(command) => run(*command, self_join),
+        Invocation::Command(command) => run(*command, extensions),
         Invocation::Audit(options) => rusd_tools::audit::run(&options),
         Invocation::Cluster(options) => rusd_tools::cluster::run(&options),
     };
     rusd_obs::log::exit(code);
 }
 
-fn run(command: Command, self_join: Option<SelfJoinConfig>) -> i32 {
+fn run(command: Command, extensions: Extensions) -> i32 {
     match command {
         Command::Serve(config) => {
             if let Err(error) = rusd_obs::log::init(&config.log) {
@@ -60,7 +60,7 @@ fn run(command: Command, self_join: Option<SelfJoinConfig>) -> i32 {
                 tracing::error!(location, panic = text, "a thread panicked");
             }));
             rusd_obs::systemd::extend_start_timeout();
-            rusd::node::run_with_self_join(*config, self_join)
+            rusd::node::run_with_extensions(*config, extensions)
         }
         Command::Print(text) => {
             let _ = std::io::stdout().write_all(text.as_bytes());

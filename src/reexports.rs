@@ -25,7 +25,9 @@ pub mod cli {
 
     pub mod parse {
         pub use rusd_client::ConnectOptions as ClusterAccess;
-        pub use rusd_config::parse::{parse_with_self_join, version};
+        pub use rusd_config::parse::{
+            Extensions, parse_with_extensions, parse_with_self_join, version,
+        };
         pub use rusd_tools::check::args::UNCHECKED;
         pub use rusd_tools::{Command, parse};
     }

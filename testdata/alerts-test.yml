@@ -22,3 +22,14 @@ tests:
           - exp_labels: {job: etcd, instance: stuck}
           - exp_labels: {job: etcd, instance: rejected}
           - exp_labels: {job: etcd, instance: fails}
+  - name: a prefix raises an alert before its limit, and another while it is refused
+    interval: 1m
+    input_series:
+      - {series: 'rusd_prefix_quota_used_bytes{job="etcd", mode="auto", prefix="/a/"}', values: 86+1x30}
+      - {series: 'rusd_prefix_quota_limit_bytes{job="etcd", mode="auto", prefix="/a/"}', values: 100+0x30}
+      - {series: 'rusd_prefix_quota_refusals_total{job="etcd", mode="auto", prefix="/a/"}', values: _x14 3+0x16}
+    alert_rule_test:
+      - {alertname: EtcdPrefixQuotaNearlyUsed, eval_time: 4m}
+      - {alertname: EtcdPrefixQuotaNearlyUsed, eval_time: 5m, exp_alerts: [exp_labels: {job: etcd, mode: auto, prefix: /a/}]}
+      - {alertname: EtcdPrefixQuotaRefuses, eval_time: 15m, exp_alerts: [exp_labels: {job: etcd, mode: auto, prefix: /a/}]}
+      - {alertname: EtcdPrefixQuotaRefuses, eval_time: 30m}

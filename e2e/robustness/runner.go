@@ -82,7 +82,10 @@ func (r *runner) run(generate func(seed int64) faults.Scenario) {
 	if r.replay != "" {
 		trials = []*trial{{name: "replay", scenario: step.Get(r.Syntax.Parse(r.replay))}}
 	}
+	overrides := r.Overrides
 	for seed := r.firstSeed; r.replay == "" && len(trials) < r.seeds; seed++ {
+		// Every other seed has prefix quotas, unless --cluster says otherwise.
+		r.Overrides = fmt.Sprintf("prefix-quota=%t %s", seed%2 == 0, overrides)
 		trials = append(trials, &trial{name: fmt.Sprintf("seed-%d", seed), scenario: generate(seed)})
 	}
 	for _, t := range trials {

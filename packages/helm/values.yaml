@@ -10,6 +10,11 @@ etcdVersion: ""
 # "periodic" or "revision", and a duration or a number of revisions. Default: no automatic compaction.
 autoCompactionMode: ""
 autoCompactionRetention: ""
+# Refuses the prefix that fills the store, instead of all writes. See docs/prefix-quotas.md.
+prefixQuota:
+  auto: false
+  # Such as {prefix: /tenants/, each-child: true, bytes: 500Mi, keys: 100000, action: warn}.
+  rules: []
 logLevel: ""
 initialClusterToken: ""
 # Such as --quota-backend-bytes=8589934592.

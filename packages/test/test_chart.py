@@ -490,3 +490,19 @@ def test_parent_gets_names_from_common_unless_it_has_the_library(parent, upgrade
     write_chart(parent / "charts/queue/charts/keeper", {})
     write_chart(parent / "charts/queue/charts/keeper/charts/common", library, type="library")
     assert "Secret/real.etcd.shop" in upgrade({})
+
+
+def test_prefix_quota_rules_change_without_a_restart(render_file):
+    def render(*rules):
+        return render_file({"prefixQuota": {"auto": True, "rules": rules}})
+
+    rules = [{"prefix": "/t/", "each-child": True, "bytes": "1Gi", "keys": 20000000}, {"prefix": "/ci/", "keys": 0}]
+    objects = render(*rules)
+    assert json.loads(objects["ConfigMap/store-etcd-prefix-quotas"]["data"]["rules.yaml"]) == {"rules": rules}
+    arguments = containers(objects[MEMBERS])[0]["args"]
+    assert {"--prefix-quota-auto=true", "--prefix-quota-file=/etc/rusd-prefix-quotas/rules.yaml"} <= set(arguments)
+    assert pod(render(rules[1])[MEMBERS]) == pod(objects[MEMBERS])
+    assert "prefix-quota" not in json.dumps(render_file({})[MEMBERS])
+    for bad in ({"prefix": "/t/a/", "keys": 1}, {"prefix": "/a/"}, {"prefix": "/a", "each-child": True, "keys": 1}):
+        with pytest.raises(HelmError, match="prefixQuota"):
+            render(rules[0], bad)

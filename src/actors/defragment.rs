@@ -81,8 +81,14 @@ impl Defragmenter {
     }
 
     /// Defragments whenever `schedule.rs` says so, until it is dropped. `quota` is in bytes.
-    pub(crate) async fn run_on_schedule(&self, state: &NodeState, quota: Option<u64>) {
-        let mut schedule = DefragSchedule::default();
+    /// `is_eager` is for `--prefix-quota-auto`.
+    pub(crate) async fn run_on_schedule(
+        &self,
+        state: &NodeState,
+        quota: Option<u64>,
+        is_eager: bool,
+    ) {
+        let mut schedule = DefragSchedule::new(is_eager);
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             // The sizes are about to change while a compaction or a requested run goes on.

@@ -13,6 +13,7 @@ pub mod ids;
 pub mod lease_keeper;
 pub(crate) mod mailbox;
 pub(crate) mod node_state;
+pub(crate) mod quota_keeper;
 pub mod raft;
 pub mod rt;
 pub(crate) mod shutdown;

@@ -215,7 +215,7 @@ impl Defragmenter {
     #[doc(hidden)]
     #[deprecated]
     pub async fn run_automatically(&self, state: &Published, quota: Option<u64>) {
-        self.run_on_schedule(&state.state, quota).await;
+        self.run_on_schedule(&state.state, quota, false).await;
     }
 }
 

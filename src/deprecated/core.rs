@@ -74,6 +74,7 @@ impl Core {
         let raft = self.shared.raft_with(self.clock.clone(), timing);
         let leader = LeaderClient { raft: raft.clone(), pool: self.leader.clone() };
         LocalNode {
+            prefix_quotas: None,
             lessor: Lessor {
                 keeper: LeaseHandle::new(self.lease_keeper.clone()),
                 leases: self.leases.clone(),

@@ -9,7 +9,7 @@ use super::admission::Admission;
 use super::middleware::{observer::Observer, traces::Tracer};
 use super::validate;
 use crate::actors::handle::auth::{Credentials, Identity};
-use crate::actors::handle::{AuthClient, NodeHandle};
+use crate::actors::handle::{AuthClient, NodeHandle, PrefixQuotas};
 use futures_util::FutureExt as _;
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::error::Error;
@@ -254,6 +254,11 @@ impl GrpcContext {
             return Err(Error::NoSpace.into());
         }
         if cost == 0 || self.reads.quota.fits(cost) {
+            return Ok(());
+        }
+        // The automatic mode refuses those who enlarge the file, and has it defragmented.
+        let is_automatic = self.node.prefix_quotas().is_some_and(PrefixQuotas::is_automatic);
+        if is_automatic && self.reads.quota.fits_estimate(cost) {
             return Ok(());
         }
         let (member_id, alarm) = (self.node.member_id().0, rpc::AlarmType::Nospace as i32);

@@ -47,6 +47,7 @@ use futures_util::FutureExt as _;
 use rusd_base::threads;
 use rusd_cluster::lifecycle::Lifecycle;
 use rusd_cluster::self_join::JoinPhase;
+use rusd_config::parse::Extensions;
 use rusd_config::self_join::SelfJoinConfig;
 use rusd_config::settings::Config;
 use rusd_storage::markers::JoiningMarker;
@@ -66,6 +67,13 @@ pub fn run(config: Config) -> ! {
 
 /// [`run`], for a member that may found or join its cluster by itself.
 pub fn run_with_self_join(config: Config, self_join: Option<SelfJoinConfig>) -> ! {
+    let mut extensions = Extensions::default();
+    extensions.self_join = self_join;
+    run_with_extensions(config, extensions)
+}
+
+/// [`run`], with the settings that a [`Config`] cannot carry.
+pub fn run_with_extensions(config: Config, extensions: Extensions) -> ! {
     rusd_base::file_limit::raise_limit();
     config.release.clone().set();
     let election_timeout = Duration::from_millis(config.election_timeout_ms);
@@ -84,7 +92,7 @@ pub fn run_with_self_join(config: Config, self_join: Option<SelfJoinConfig>) -> 
     // On the system's own thread, which arbiters need to be started from; connections are spawned
     // onto the runtime's workers. It is never dropped: that would wait for whatever blocks in it,
     // such as a name that no server resolves.
-    match system.block_on(run_process(&config, self_join, &stop)) {
+    match system.block_on(run_process(&config, extensions, &stop)) {
         Ok(()) => stop.end(),
         Err(error) => fail(&error),
     }
@@ -102,11 +110,9 @@ enum StopCause {
     Removed,
 }
 
-async fn run_process(
-    config: &Config,
-    self_join: Option<SelfJoinConfig>,
-    stop: &Stop,
-) -> Result<(), String> {
+async fn run_process(config: &Config, extensions: Extensions, stop: &Stop) -> Result<(), String> {
+    let Extensions { self_join, prefix_quota, .. } = extensions;
+    let prefix_quota = prefix_quota.as_ref().map(start::PrefixQuotaSetup::read).transpose()?;
     let provider = start::token_provider(config)?;
     let tls = serve::tls(config)?;
     let listeners = serve::bind(config)?;
@@ -124,7 +130,8 @@ async fn run_process(
     }
     let marker = JoiningMarker::of(&booted.dir.member());
     let joining = self_join.as_ref().zip(marker.exists().then_some(marker));
-    let member = start::start(config, connector.clone(), provider, activity, booted).await?;
+    let member =
+        start::start(config, connector.clone(), (provider, activity, prefix_quota), booted).await?;
     let cause = serve_member(config, (&tls, connector), listeners, member, joining, stop).await?;
     if let Some(self_join) = self_join.filter(|_| cause == StopCause::Removed) {
         self_join.stay_removed(&tls, stop.asked()).await?;

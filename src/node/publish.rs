@@ -118,10 +118,11 @@ pub fn spawn_monitors(
             0 => Some(rusd_state::apply::QUOTA_BYTES_DEFAULT),
             bytes => u64::try_from(bytes).ok(),
         };
+        let is_eager = core.prefix_quotas.as_ref().is_some_and(|quotas| quotas.is_automatic());
         let (core, mut stopping) = (core.clone(), stopping.clone());
         tokio::spawn(async move {
             tokio::select! {
-                () = core.defragmenter.run_on_schedule(core.state(), quota) => {}
+                () = core.defragmenter.run_on_schedule(core.state(), quota, is_eager) => {}
                 _ = stopping.wait_for(|is_stopping| *is_stopping) => {}
             }
         });

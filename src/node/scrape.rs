@@ -1,6 +1,7 @@
 //! Brings the values that others publish into the metrics, when somebody asks for the page.
 
 use crate::actors::node_state::NodeState;
+use crate::actors::quota_keeper::PrefixQuotas;
 use parking_lot::Mutex;
 use prometheus::IntCounter;
 use rusd_base::ids::MemberId;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 pub struct Scrape {
     pub shared: Arc<NodeState>,
     pub reader: Reader,
+    pub prefix_quotas: Option<Arc<PrefixQuotas>>,
     /// Of the kinds of ports that have any.
     pub tls: Vec<Arc<TlsInfo>>,
     /// Two scrapes at once must not both add what happened since the one before.
@@ -54,6 +56,7 @@ impl Scrape {
         let _turn = self.turn.lock();
         self.raft();
         self.store();
+        self.prefix_quotas.iter().for_each(|quotas| quotas.update_metrics());
         for (file, expiry) in self.tls.iter().flat_map(|info| info.expiries()) {
             metrics().certificate_expiry.with_label_values(&[file.to_string_lossy()]).set(expiry);
         }
@@ -132,7 +135,8 @@ mod tests {
         }
         assert_eq!(shared.raft.leader_changes(), 2);
         let reader = machine.reader();
-        let scrape = Scrape { tls: Vec::new(), shared, reader, turn: Mutex::default() };
+        let scrape =
+            Scrape { tls: Vec::new(), shared, reader, prefix_quotas: None, turn: Mutex::default() };
         scrape.read();
         let metrics = metrics();
         assert_eq!((metrics.has_leader.get(), metrics.is_leader.get()), (1, 0));

@@ -244,6 +244,7 @@ impl Pages {
         let scrape = Scrape {
             shared: core.raft.state().clone(),
             reader: reads.reader.clone(),
+            prefix_quotas: core.prefix_quotas.clone(),
             tls: tls.client.iter().chain(&tls.peer).cloned().collect(),
             turn: Mutex::default(),
         };

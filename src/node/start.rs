@@ -16,6 +16,7 @@ use crate::actors::mailbox::Mailbox;
 use crate::actors::node_state::{
     NodeState, PublishedDisk, PublishedLifecycle, Publisher, Publishers,
 };
+use crate::actors::quota_keeper::{PrefixQuotas, QuotaKeeper, RulesFile};
 use crate::actors::raft::{
     RaftActor, RaftFiles, RaftHandle, RaftLinks, RaftTiming, RequestQueue, RetentionConfig, ToRaft,
 };
@@ -36,6 +37,7 @@ use rusd_base::ids::MemberId;
 use rusd_base::pacer::BulkPacer;
 use rusd_base::{govalue, memory_limit, threads};
 use rusd_cluster::members::{Member as Listed, PeerChange};
+use rusd_config::prefix_quota::PrefixQuotaConfig;
 use rusd_config::settings::{AutoCompaction, Config};
 use rusd_mvcc::Reader;
 use rusd_mvcc::auto_compact::Retention;
@@ -115,16 +117,29 @@ pub fn activity(config: &Config) -> Result<Arc<Activity>, String> {
     })))
 }
 
+/// The prefix quotas that the flags ask for.
+pub struct PrefixQuotaSetup {
+    is_automatic: bool,
+    file: RulesFile,
+}
+
+impl PrefixQuotaSetup {
+    /// Reads the rules, so that a bad file ends the process before its data directory is touched.
+    pub fn read(config: &PrefixQuotaConfig) -> Result<PrefixQuotaSetup, String> {
+        let file = RulesFile::open(config.rules_file.as_deref())?;
+        Ok(PrefixQuotaSetup { is_automatic: config.is_automatic, file })
+    }
+}
+
 /// Starts all actors of a recovered member.
 pub async fn start(
     config: &Config,
     connector: Connector,
-    provider: Arc<Provider>,
-    activity: Arc<Activity>,
+    (provider, activity, prefix_quota): (Arc<Provider>, Arc<Activity>, Option<PrefixQuotaSetup>),
     booted: Booted,
 ) -> Result<Member, String> {
     let (publishers, (queue, requests)) = (publish(&booted), RequestQueue::new());
-    let Booted { member, wal, log, state, dir, .. } = booted;
+    let Booted { member, wal, log, mut state, dir, .. } = booted;
     let (shared, clock): (_, Arc<dyn Clock>) = (publishers.store.reader(), Arc::new(SystemClock));
     let timing = RaftTiming {
         tick_interval: Duration::from_millis(config.heartbeat_interval_ms),
@@ -172,6 +187,7 @@ pub async fn start(
     base.compactor(&derived);
     base.corruption(&derived, checker);
 
+    let prefix_quotas = prefix_quota.map(|setup| base.quota_keeper(setup, &mut state.machine));
     let quota = state.machine.quota_reader();
     let engine = Current::new(booted.engine);
     let checkpointer = CheckpointerHandle::default();
@@ -290,6 +306,7 @@ pub async fn start(
         auth,
         defragmenter,
         transport,
+        prefix_quotas,
     };
     let imaged = engine.clone();
     let image = Box::new(move || -> Result<Box<dyn Image>, String> {
@@ -459,6 +476,18 @@ impl Base<'_> {
                 Corruption::with_checker(checker.clone(), intervals, runtime.clone())
             });
         }
+    }
+
+    fn quota_keeper(&self, setup: PrefixQuotaSetup, machine: &mut Machine) -> Arc<PrefixQuotas> {
+        let quota = u64::try_from(machine.quota_reader().bytes_max()).ok();
+        let quota = quota.filter(|_| setup.is_automatic);
+        let quotas = PrefixQuotas::new(quota, self.reader.clone(), self.raft.request_timeout());
+        machine.observe_usage(quotas.clone());
+        let (kept, clock) = (quotas.clone(), self.clock.clone());
+        rt::supervise(&rt::named_thread("quota-keeper"), clock.clone(), move || {
+            QuotaKeeper::new(kept.clone(), setup.file.clone(), clock.clone())
+        });
+        quotas
     }
 
     fn disk_keeper(

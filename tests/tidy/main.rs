@@ -102,6 +102,8 @@ const FIELDS: &[(&str, &str)] = &[
     ("auto-compaction-retention", "auto_compaction"),
     ("audit-log-exclude-prefixes", "audit_log"),
     ("self-join", "may_found"),
+    ("prefix-quota-auto", "is_automatic"),
+    ("prefix-quota-file", "rules_file"),
     ("audit-log-reads", "audit_log"),
     ("audit-log-rotation-config-json", "audit_log"),
     ("log-outputs", "log"),

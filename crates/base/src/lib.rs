@@ -16,6 +16,8 @@ pub mod log_limiter;
 pub mod memory_limit;
 pub mod pacer;
 pub mod pinned_path;
+#[doc(hidden)]
+pub mod printable;
 pub mod release;
 pub mod signals;
 pub mod skip_list_iter;

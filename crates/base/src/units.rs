@@ -23,6 +23,16 @@ pub fn size(text: &str) -> Option<u64> {
     (bytes < u64::MAX as f64).then_some(bytes as u64)
 }
 
+/// Formats bytes in the largest binary unit that they fill.
+pub fn format_size(bytes: u64) -> String {
+    let units = ["KiB", "MiB", "GiB", "TiB"].into_iter().zip(1..);
+    let unit = units.filter(|(_, power)| bytes >> (10 * power) > 0).last();
+    unit.map_or_else(
+        || format!("{bytes} B"),
+        |(unit, power)| format!("{:.1} {unit}", bytes as f64 / (1u64 << (10 * power)) as f64),
+    )
+}
+
 /// Parses a number followed by `%`.
 pub fn percentage(text: &str) -> Option<f64> {
     number_and_unit(text).filter(|(_, unit)| *unit == "%").map(|(number, _)| number)

@@ -5,6 +5,7 @@ pub mod file;
 pub mod flags;
 pub mod gates;
 pub mod parse;
+pub mod prefix_quota;
 pub mod self_join;
 pub mod settings;
 mod startup_log;

@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::file;
 use super::flags::{self, FLAGS, Flag, Kind, USAGE, help};
 use super::govalue;
+use super::prefix_quota::PrefixQuotaConfig;
 use super::self_join::SelfJoinConfig;
 use super::settings::{ADVERTISE_UNSET, Config, ConfigError, DefaultHost};
 use super::startup_log;
@@ -14,7 +15,7 @@ use rusd_obs::log::{Level, Note};
 
 /// The variables that stand for `--etcd-version`, by precedence. The second is for managers such as
 /// kops, which pass on only `ETCD_*`.
-pub(crate) const VERSION_VARIABLES: [&str; 2] = ["RUSD_ETCD_VERSION", "ETCD_ETCD_VERSION"];
+pub const VERSION_VARIABLES: [&str; 2] = ["RUSD_ETCD_VERSION", "ETCD_ETCD_VERSION"];
 
 /// What the server's command line asks for.
 #[derive(Debug)]
@@ -29,8 +30,25 @@ pub enum ServerCommand {
     },
 }
 
+/// The settings that stand beside a [`Config`], which programs may construct, and which therefore
+/// cannot gain a field.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Extensions {
+    pub self_join: Option<SelfJoinConfig>,
+    pub prefix_quota: Option<PrefixQuotaConfig>,
+}
+
+impl Extensions {
+    fn of(values: &Values, config: Config) -> Result<(Config, Extensions), ConfigError> {
+        let self_join = SelfJoinConfig::of(values, &config)?;
+        let prefix_quota = PrefixQuotaConfig::of(values, &config)?;
+        Ok((config, Extensions { self_join, prefix_quota }))
+    }
+}
+
 /// Reads the command line, whose first word is the program, and the environment. It rejects
-/// `--self-join`, which a [`Config`] cannot carry: see [`parse_with_self_join`].
+/// the flags that a [`Config`] cannot carry: see [`parse_with_extensions`].
 pub fn parse(
     args: &[String],
     env: &[(String, String)],
@@ -48,14 +66,27 @@ pub fn parse_with_self_join(
     env: &[(String, String)],
     default_host: DefaultHost<'_>,
 ) -> (ServerCommand, Option<SelfJoinConfig>) {
+    match parse_with_extensions(args, env, default_host) {
+        (command, Extensions { self_join, prefix_quota: None }) => (command, self_join),
+        _ => (exit("this program does not support prefix quotas\n".to_owned(), 1), None),
+    }
+}
+
+/// [`parse`], which accepts all flags.
+pub fn parse_with_extensions(
+    args: &[String],
+    env: &[(String, String)],
+    default_host: DefaultHost<'_>,
+) -> (ServerCommand, Extensions) {
+    let alone = |command| (command, Extensions::default());
     let words = args.get(1..).unwrap_or_default();
     let release = release_of(words, env);
     let minor = release.as_ref().map_or_else(|_| Release::default().minor(), Release::minor);
     let mut values = Values::of(minor);
     let junk = match read_flags(words, &mut values, |name| flags::find_in(minor, name)) {
         Ok(junk) => junk,
-        Err(Stop::Help) => return (ServerCommand::Print(help(minor)), None),
-        Err(Stop::Bad(why)) => return (exit(format!("{why}\n{USAGE}\n"), 2), None),
+        Err(Stop::Help) => return alone(ServerCommand::Print(help(minor))),
+        Err(Stop::Bad(why)) => return alone(exit(format!("{why}\n{USAGE}\n"), 2)),
     };
     let mut notes = Vec::new();
     let outcome = match junk {
@@ -63,14 +94,14 @@ pub fn parse_with_self_join(
         None => match release {
             Err(why) => Err(ConfigError::Flags(why)),
             Ok(release) if values.bool("version") => {
-                return (ServerCommand::Print(version(release.name())), None);
+                return alone(ServerCommand::Print(version(release.name())));
             }
             Ok(release) => configure(values, env, &mut notes, default_host)
-                .map(|(config, self_join)| (Config { release, ..config }, self_join)),
+                .map(|(config, extensions)| (Config { release, ..config }, extensions)),
         },
     };
     match outcome {
-        Ok((mut config, self_join)) => {
+        Ok((mut config, extensions)) => {
             notes.push(running(args));
             notes.push(startup_log::identity(&config));
             notes.extend(config.release.newest_known().map(|known| {
@@ -79,9 +110,9 @@ pub fn parse_with_self_join(
                     .text("newest-known-version", &known)
             }));
             config.startup_notes = notes;
-            (ServerCommand::Serve(Box::new(config)), self_join)
+            (ServerCommand::Serve(Box::new(config)), extensions)
         }
-        Err(refusal) => (refuse(refusal, args, notes), None),
+        Err(refusal) => alone(refuse(refusal, args, notes)),
     }
 }
 
@@ -92,20 +123,28 @@ fn exit(stderr: String, code: i32) -> ServerCommand {
 /// Which flags there are depends on it. The configuration file says nothing of it: packages choose
 /// it, whatever their users configure.
 fn release_of(words: &[String], env: &[(String, String)]) -> Result<Release, String> {
+    let Some((source, text)) = given_release(words, env) else { return Ok(Release::default()) };
+    Release::parse(&text).map_err(|why| format!("invalid value for {source}: {why}"))
+}
+
+/// Whether a flag or a variable names the etcd release.
+pub fn names_release(args: &[String], env: &[(String, String)]) -> bool {
+    given_release(args.get(1..).unwrap_or_default(), env).is_some()
+}
+
+/// The flag or the variable that names the release, and its text.
+fn given_release(words: &[String], env: &[(String, String)]) -> Option<(String, String)> {
     let mut values = Values::of(Release::default().minor());
     // Whatever is wrong before the flag is found again by whoever reads them all.
     let any = |name: &str| {
         FLAGS.iter().find(|flag| [Some(flag.name), flag.newer()].contains(&Some(name)))
     };
     let _ = read_flags(words, &mut values, any);
-    let is_set = |wanted: &&str| env.iter().find(|(name, text)| name == wanted && !text.is_empty());
-    match VERSION_VARIABLES.iter().find_map(is_set) {
-        Some((name, text)) if !values.is_set("etcd-version") => {
-            Release::parse(text).map_err(|why| format!("invalid value for {name}: {why}"))
-        }
-        _ => Release::parse(values.text("etcd-version"))
-            .map_err(|why| format!("invalid value for --etcd-version: {why}")),
+    if values.is_set("etcd-version") {
+        return Some(("--etcd-version".to_owned(), values.text("etcd-version").to_owned()));
     }
+    let is_set = |wanted: &&str| env.iter().find(|(name, text)| name == wanted && !text.is_empty());
+    VERSION_VARIABLES.iter().find_map(is_set).cloned()
 }
 
 /// The text of `--version`.
@@ -211,7 +250,7 @@ fn configure(
     env: &[(String, String)],
     notes: &mut Vec<Note>,
     default_host: DefaultHost<'_>,
-) -> Result<(Config, Option<SelfJoinConfig>), ConfigError> {
+) -> Result<(Config, Extensions), ConfigError> {
     let variable = env.iter().find(|(name, _)| name == "ETCD_CONFIG_FILE");
     let path = match (values.text("config-file"), variable) {
         ("", Some((_, path))) => path.clone(),
@@ -229,7 +268,7 @@ fn configure(
             )
             .text("path", &path),
         );
-        return SelfJoinConfig::of(&from_file, &config).map(|self_join| (config, self_join));
+        return Extensions::of(&from_file, config);
     }
     read_env(env, &mut values, notes)?;
     for name in ["raft-read-timeout", "raft-write-timeout"] {
@@ -240,7 +279,7 @@ fn configure(
     }
     let config = Config::from_values(&values, notes, default_host)?;
     notes.extend(startup_log::without_effect(&values));
-    SelfJoinConfig::of(&values, &config).map(|self_join| (config, self_join))
+    Extensions::of(&values, config)
 }
 
 /// Sets flags from ETCD_*. As in etcd, a variable whose flag is also given ends the program.

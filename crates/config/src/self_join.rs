@@ -1,5 +1,4 @@
-//! The `--self-join` flags. They stand beside [`Config`], which programs may construct, and which
-//! therefore cannot gain a field.
+//! The `--self-join` flags.
 
 use crate::settings::{Config, ConfigError};
 use crate::values::Values;

@@ -32,6 +32,8 @@ mod store;
 #[cfg(test)]
 mod testing;
 pub mod unverified;
+#[doc(hidden)]
+pub mod usage;
 mod value_sort;
 mod version_chain;
 mod versions;

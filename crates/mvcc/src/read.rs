@@ -77,6 +77,19 @@ impl Reader {
         file_bytes.saturating_sub(shared.backend.pin_growth_bytes()).max(on_disk)
     }
 
+    /// Bytes that the file would have if etcd had written it.
+    #[doc(hidden)]
+    pub fn estimated_size_bytes(&self) -> u64 {
+        self.shared().on_disk.load(Ordering::Relaxed)
+    }
+
+    /// Bytes that the rows would take in etcd's file. Unlike [`Reader::size_in_use_bytes`], it is
+    /// not cut to a file that the next checkpoint has yet to enlarge.
+    #[doc(hidden)]
+    pub fn estimated_in_use_bytes(&self) -> u64 {
+        self.shared().in_use.load(Ordering::Relaxed)
+    }
+
     /// The part of [`Reader::size_bytes`] that holds rows, as follows from the log.
     pub fn size_in_use_bytes(&self) -> u64 {
         self.shared().in_use.load(Ordering::Relaxed).min(self.size_bytes())

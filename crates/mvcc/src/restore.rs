@@ -58,6 +58,7 @@ impl Store {
             finished,
             cost: KeyCost::new(compacted),
             tally: Cell::default(),
+            observer: None,
         };
         if scheduled > finished {
             store.jobs.push_back(Job::new(scheduled, finished, false));

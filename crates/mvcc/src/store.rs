@@ -10,6 +10,7 @@ use crate::read::Reader;
 use crate::row::{Change, REVISION_LEN, Row, key_in_row, revision_key, tombstone_key};
 use crate::select::ReadError;
 use crate::size::{KeyCost, row_cost};
+use crate::usage::{Usage, UsageObserver};
 use bytes::Bytes;
 use rusd_base::error::Error;
 use rusd_base::ids::Revision;
@@ -74,6 +75,7 @@ pub struct Store {
     pub(super) cost: KeyCost,
     /// Operations of the open transaction.
     pub(super) tally: Cell<Tally>,
+    pub(super) observer: Option<Arc<dyn UsageObserver>>,
 }
 
 impl std::fmt::Debug for Store {
@@ -128,6 +130,14 @@ impl Store {
         self.shared.counts.go_on(&before.shared.counts);
         self.slot = Arc::clone(&before.slot);
         self.slot.store(Arc::clone(&self.shared));
+        self.observer = before.observer.clone();
+        self.observer.iter().for_each(|observer| observer.replaced(self.revision));
+    }
+
+    /// Reports each change of usage from now on, also after [`Store::replace`].
+    #[doc(hidden)]
+    pub fn observe_usage(&mut self, observer: Arc<dyn UsageObserver>) {
+        self.observer = Some(observer);
     }
 
     /// Revision of the last committed transaction.
@@ -258,6 +268,9 @@ impl Store {
                 let now = Revision { main: self.revision, sub: at as i64 };
                 let now = (!delete).then_some((now, &change.row));
                 self.shared.cache.follow(before.revision, now);
+            }
+            if let Some(observer) = &self.observer {
+                observer.changed(self.revision, &change.key, Usage::of_change(change, before));
             }
             self.cost_of_version(self.revision, cost, delete, before);
         }

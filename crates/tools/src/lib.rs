@@ -16,6 +16,7 @@ mod help;
 pub mod history;
 mod member_metrics;
 pub mod pflag;
+mod prefix_quota;
 mod runtime;
 pub mod salvage;
 pub mod srv_discovery;

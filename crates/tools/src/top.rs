@@ -10,6 +10,7 @@ mod member;
 mod members_view;
 mod monitor;
 mod query;
+mod quotas_view;
 mod rates;
 mod report;
 mod screen;
@@ -47,6 +48,7 @@ async fn print_once(options: &TopOptions) -> Result<(), String> {
         None => views.iter().filter_map(|view| view.section()).collect(),
     };
     let monitor = ClusterMonitor::start(&options.connection, options.interval, sections).await?;
+    monitor.request_quotas(views.contains(&View::Quotas));
     let members = monitor.first_results().await;
     member::require_a_report(&members)?;
     for member in &members {

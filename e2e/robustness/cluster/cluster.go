@@ -166,6 +166,9 @@ func (c *Cluster) configure(process *Member, index int, server string) {
 			args = append(args, "--self-join-password-file="+c.passwordFile())
 		}
 	}
+	if server == Rusd && c.Model.PrefixQuota {
+		args = append(args, "--prefix-quota-auto")
+	}
 	process.Args = append(args, c.Programs.Flags[server]...)
 }
 

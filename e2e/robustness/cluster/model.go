@@ -73,6 +73,8 @@ type Settings struct {
 	PeerTLS, ClientTLS bool
 	// SelfJoin starts every rusd with --self-join.
 	SelfJoin bool
+	// PrefixQuota starts every rusd with --prefix-quota-auto.
+	PrefixQuota bool
 	// StrictReconfig keeps the server's check of membership changes, which delays each by five seconds after a restart.
 	StrictReconfig bool
 	// DiskBytes is the size of each member's tmpfs.

@@ -17,6 +17,12 @@ initial-cluster: {{ $member }}={{ include "rusd.memberUrl" (list . "peer" $membe
 {{ include "rusd.selfJoinFlags" . }}
 {{- end }}
 {{ include "rusd.securityFlags" . }}
+{{- if .Values.prefixQuota.auto }}
+prefix-quota-auto: true
+{{- end }}
+{{- if .Values.prefixQuota.rules }}
+prefix-quota-file: /etc/rusd-prefix-quotas/rules.yaml
+{{- end }}
 {{- range $value := list "etcdVersion" "logLevel" "initialClusterToken" "autoCompactionMode" "autoCompactionRetention" }}
 {{- with get $.Values $value }}
 {{ kebabcase $value }}: {{ include "rusd.text" . | quote }}

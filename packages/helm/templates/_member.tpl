@@ -20,6 +20,10 @@ volumes:
   - name: {{ include "rusd.volumeName" (list . "snapshot") }}
     persistentVolumeClaim: {claimName: {{ tpl .Values.startFromSnapshot.existingClaim . | quote }}}
   {{- end }}
+  {{- if .Values.prefixQuota.rules }}
+  - name: {{ include "rusd.volumeName" (list . "prefix-quotas") }}
+    configMap: {name: {{ include "rusd.fullname" . }}-prefix-quotas}
+  {{- end }}
   {{- range include "rusd.expand" (list . .Values.extraVolumes) | fromYamlArray }}
   {{- /* A StatefulSet replaces such a volume with the claim, but Kubernetes would reject the recovery pod. */}}
   {{- if ne .name "data" }}
@@ -66,6 +70,9 @@ volumeMounts:
   {{- end }}
   {{- if .Values.startFromSnapshot.enabled }}
   - {name: {{ include "rusd.volumeName" (list . "snapshot") }}, mountPath: /snapshot, readOnly: true}
+  {{- end }}
+  {{- if .Values.prefixQuota.rules }}
+  - {name: {{ include "rusd.volumeName" (list . "prefix-quotas") }}, mountPath: /etc/rusd-prefix-quotas, readOnly: true}
   {{- end }}
   {{- include "rusd.expand" (list . .Values.extraVolumeMounts) | nindent 2 }}
 {{- end }}

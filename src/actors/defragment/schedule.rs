@@ -20,6 +20,11 @@ const STAGGER_MIN: Duration = Duration::from_secs(20);
 const STAGGER_BYTES_PER_SECOND: u64 = 20_000_000;
 /// Time from the end of a run to the next. It doubles after each failure, up to the second value.
 const COOLDOWN: (Duration, Duration) = (Duration::from_secs(600), Duration::from_secs(6 * 3600));
+/// An eager schedule does not wait while the file is above the first percentage of the quota, and
+/// the second is free. With `--prefix-quota-auto`, a fuller file has writes refused.
+const EAGER_PERCENT: (u64, u64) = (90, 5);
+/// Its pause after a run that succeeded.
+const EAGER_COOLDOWN: Duration = Duration::from_secs(5);
 
 /// Sizes of the database file, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -38,14 +43,27 @@ pub struct DefragSchedule {
     near_quota_since: Option<Instant>,
     /// The end of the last run, and the cooldown from then on.
     last_run: Option<(Instant, Duration)>,
+    has_failed: bool,
+    is_eager: bool,
 }
 
 impl DefragSchedule {
+    pub fn new(is_eager: bool) -> DefragSchedule {
+        DefragSchedule { is_eager, ..DefragSchedule::default() }
+    }
+
     /// Returns why a run is due, if one is. `rank` is the number of members with a lower id.
     pub fn poll(&mut self, now: Instant, usage: FileUsage, rank: u32) -> Option<&'static str> {
         let FileUsage { size, in_use, quota } = usage;
         let is_cooling = self.last_run.is_some_and(|(ended, cooldown)| now < ended + cooldown);
         let free = size.saturating_sub(in_use);
+        let is_nearly_full = quota.map(|quota| quota / 100).is_some_and(|percent| {
+            size >= percent * EAGER_PERCENT.0 && free >= percent * EAGER_PERCENT.1
+        });
+        let has_rested = self.last_run.is_none_or(|(ended, _)| now >= ended + EAGER_COOLDOWN);
+        if self.is_eager && is_nearly_full && has_rested && !(self.has_failed && is_cooling) {
+            return Some("the file is nearly full");
+        }
         let may_run = free >= GAIN_BYTES_MIN && !is_cooling;
         let is_near_quota = quota.map(|quota| quota / 100).is_some_and(|percent| {
             size >= percent * NEAR_QUOTA_PERCENT.0 && in_use < percent * NEAR_QUOTA_PERCENT.1
@@ -72,7 +90,8 @@ impl DefragSchedule {
             Some((_, before)) if !succeeded => (before * 2).min(COOLDOWN.1),
             _ => COOLDOWN.0,
         };
-        *self = DefragSchedule { last_run: Some((now, cooldown)), ..DefragSchedule::default() };
+        let (last_run, has_failed) = (Some((now, cooldown)), !succeeded);
+        *self = DefragSchedule { last_run, has_failed, ..DefragSchedule::new(self.is_eager) };
     }
 }
 
@@ -117,6 +136,19 @@ mod tests {
     fn defrag_is_not_due_for_space_that_is_refilled_between_compactions() {
         let sawtooth = |second| usage(1000, 100 + second % 300 * 3, Some(4000));
         assert_eq!(due(&mut DefragSchedule::default(), Instant::now(), 0, sawtooth), None);
+    }
+
+    #[test]
+    fn an_eager_schedule_keeps_a_small_file_below_the_quota() {
+        let (mut schedule, start) = (DefragSchedule::new(true), Instant::now());
+        for (size, in_use, want) in [(89, 10, None), (92, 88, None), (90, 85, Some(0))] {
+            assert_eq!(due(&mut schedule, start, 2, |_| usage(size, in_use, Some(100))), want);
+        }
+        let due = [true, false].map(|succeeded| {
+            schedule.ended(start, succeeded);
+            due(&mut schedule, start, 2, |_| usage(95, 50, Some(100)))
+        });
+        assert_eq!(due, [Some(5), Some(1200)]);
     }
 
     #[test]

@@ -4,6 +4,7 @@ use super::watch::Watching;
 use super::{Answer, AuthClient, ClusterAdmin, Downgrades, Lessor, Node, RaftStatus, V2Tree};
 use crate::actors::defragment::Defragmenter;
 use crate::actors::node_state::NodeState;
+use crate::actors::quota_keeper::handle::PrefixQuotas;
 use crate::actors::raft::handle::RaftHandle;
 use crate::actors::store::timings;
 use crate::actors::watch_hub::{handle::WatchHandle, list::WatcherList};
@@ -16,6 +17,7 @@ use rusd_rafthttp::Transport;
 use rusd_state::apply::Reply;
 use rusd_state::lease::LeaseReader;
 use std::borrow::Cow;
+use std::sync::Arc;
 
 /// The handles of a running member.
 pub struct LocalNode {
@@ -27,6 +29,7 @@ pub struct LocalNode {
     pub tree: V2Tree,
     pub defragmenter: Defragmenter,
     pub transport: Transport,
+    pub prefix_quotas: Option<Arc<PrefixQuotas>>,
 }
 
 impl Node for LocalNode {
@@ -107,6 +110,10 @@ impl Node for LocalNode {
 
     fn defragment(&self) -> Answer<'_, std::result::Result<(), String>> {
         Box::pin(self.defragmenter.defragment())
+    }
+
+    fn prefix_quotas(&self) -> Option<&PrefixQuotas> {
+        self.prefix_quotas.as_deref()
     }
 
     fn is_busy(&self) -> bool {

@@ -3,6 +3,7 @@
 
 use super::watch::Watching;
 use super::{AuthClient, ClusterAdmin, Downgrades, NodeState, V2Tree};
+use crate::actors::quota_keeper::handle::PrefixQuotas;
 use crate::actors::watch_hub::list::WatcherList;
 use crate::deprecated::core as legacy;
 use rusd_base::error::{Error, Result};
@@ -106,6 +107,11 @@ pub trait Node: Send + Sync + 'static {
     /// Whether so many calls are in flight that proposals are batched.
     fn is_busy(&self) -> bool {
         false
+    }
+    /// The quotas per prefix. By default there are none.
+    #[doc(hidden)]
+    fn prefix_quotas(&self) -> Option<&PrefixQuotas> {
+        None
     }
     /// Only the deprecated `Core` returns one. The defaults above then answer from it.
     #[doc(hidden)]

@@ -143,6 +143,7 @@ impl Service {
         }
 
         let flow = client.flow(&identity, &request.key);
+        let _reserved = self.reserve_put((client, &flow), &request).await?;
         let previous = estimate::put(&self.0.reads.reader, &request, u64::MAX).unwrap_or_default();
         let permit = self.0.admission().admit_write(flow, bytes, previous).await?;
 
@@ -341,6 +342,7 @@ impl Service {
         let identity = self.0.permit_txn(&client.credentials, &entry).await?;
 
         let flow = client.flow(&identity, first_range(request).unwrap_or_default().0);
+        let _reserved = self.reserve_txn((client, &flow), request).await?;
         // The precheck evaluates the compares as a read-only transaction does.
         let reads_at_revision = apply::reads_at_revision(request);
         let cost = if reads_at_revision { estimate::read_txn } else { estimate::write_txn };
@@ -364,7 +366,7 @@ impl Service {
 
     /// Returns `txn` without the branches that it would not take now, for an estimate. If it takes
     /// another when it runs, its pool is overdrawn, as by a range that has grown meanwhile.
-    async fn taken_branches(
+    pub(super) async fn taken_branches(
         &self,
         flow: &Flow,
         txn: &rpc::TxnRequest,

@@ -9,6 +9,7 @@ pub mod lease;
 mod local_client;
 pub mod lock;
 pub mod maintenance;
+mod prefix_quota;
 pub mod stats;
 pub mod watch;
 

@@ -42,7 +42,7 @@ fn log_begins(member: &Member) -> u64 {
 }
 
 /// Writes until who has nothing of it needs a snapshot.
-async fn put_many(member: &Member) {
+pub(super) async fn put_many(member: &Member) {
     let (index, started) = (member.status().await.raft_index, Instant::now());
     for number in 0..100 {
         put(member, &format!("watched/{}", number % 7)).await;

@@ -45,6 +45,7 @@ mod lost_files;
 mod maintenance;
 mod membership;
 mod other_history;
+mod prefix_quota;
 mod quota;
 mod recorded_outcomes;
 mod refusals;

@@ -170,6 +170,12 @@ impl Machine {
         self.events_wanted = wanted;
     }
 
+    /// Reports each change of a key's usage from now on.
+    #[doc(hidden)]
+    pub fn observe_usage(&mut self, observer: Arc<dyn mvcc::usage::UsageObserver>) {
+        self.store.observe_usage(observer);
+    }
+
     /// See [`Options`].
     pub fn learners_max(&self) -> usize {
         self.learners_max

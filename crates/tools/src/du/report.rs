@@ -100,6 +100,7 @@ pub fn json_usage(field: &str, name: String, usage: &KeyUsage) -> Value {
         "old_bytes": usage.old_bytes,
         "old_revisions": usage.old_revisions,
         "puts": usage.versions,
+        "stored_bytes": usage.stored_bytes,
     })
 }
 

@@ -21,6 +21,8 @@ pub struct KeyUsage {
     pub old_bytes: u64,
     /// Puts of the existing keys since they were created, compacted ones included.
     pub versions: u64,
+    /// All revisions as they are stored, with their metadata. Prefix quotas count these.
+    pub stored_bytes: u64,
 }
 
 impl KeyUsage {
@@ -29,18 +31,27 @@ impl KeyUsage {
     }
 
     /// Records the next revision of a single key.
-    fn record(&mut self, row: &Row<'_>, is_deletion: bool) {
+    fn record(&mut self, row: &Row<'_>, row_bytes: usize, is_deletion: bool) {
         let bytes = (row.key.len() + row.value.len()) as u64;
         let (old_revisions, old_bytes) = (self.old_revisions + self.keys, self.bytes());
+        let stored_bytes = self.stored_bytes + row_bytes as u64;
         *self = match is_deletion {
             true => KeyUsage {
                 old_revisions: old_revisions + 1,
                 old_bytes: old_bytes + bytes,
+                stored_bytes,
                 ..KeyUsage::default()
             },
             false => {
                 let versions = row.version.unsigned_abs();
-                KeyUsage { keys: 1, live_bytes: bytes, old_revisions, old_bytes, versions }
+                KeyUsage {
+                    keys: 1,
+                    live_bytes: bytes,
+                    old_revisions,
+                    old_bytes,
+                    versions,
+                    stored_bytes,
+                }
             }
         };
     }
@@ -52,6 +63,7 @@ impl AddAssign for KeyUsage {
         self.live_bytes += other.live_bytes;
         self.old_revisions += other.old_revisions;
         self.old_bytes += other.old_bytes;
+        self.stored_bytes += other.stored_bytes;
         self.versions = self.versions.saturating_add(other.versions);
     }
 }
@@ -103,7 +115,7 @@ pub fn scan(
                 Some(known) => known,
                 None => keys.entry(row.key.into()).or_default(),
             };
-            usage.record(&row, is_deletion);
+            usage.record(&row, value.len(), is_deletion);
             let kept = if is_deletion { 0 } else { stored_bytes };
             compactable_bytes += std::mem::replace(live_row_bytes, kept) + stored_bytes - kept;
         }
@@ -156,8 +168,16 @@ pub(super) mod tests {
             (b"other", None),
         ];
         let usage = scan(database(&writes), b"/", |_, _| {}).unwrap();
-        let a = KeyUsage { keys: 1, live_bytes: 11, old_revisions: 2, old_bytes: 12, versions: 3 };
-        let gone = KeyUsage { old_revisions: 2, old_bytes: 11, ..KeyUsage::default() };
+        let a = KeyUsage {
+            keys: 1,
+            live_bytes: 11,
+            old_revisions: 2,
+            old_bytes: 12,
+            versions: 3,
+            stored_bytes: 41,
+        };
+        let gone =
+            KeyUsage { old_revisions: 2, old_bytes: 11, stored_bytes: 19, ..KeyUsage::default() };
         assert_eq!(usage.keys, [(b"/a"[..].into(), a), (b"/gone"[..].into(), gone)]);
         assert_eq!(usage.revision, 8);
         let live_only = scan(database(&writes[..3]), b"", |_, _| {}).unwrap();

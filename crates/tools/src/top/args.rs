@@ -25,8 +25,8 @@ struct TopArgs {
     /// measure for one interval, print and exit
     #[argh(switch)]
     once: bool,
-    /// prefixes, clients, keys, watchers, leases, slow, deletions or members (default: prefixes;
-    /// all with --once)
+    /// prefixes, clients, keys, watchers, leases, slow, deletions, members or quotas (default:
+    /// prefixes; all with --once)
     #[argh(option, from_str_fn(view))]
     view: Option<View>,
     /// order of prefixes and clients: time (default), calls, in, out, p99, errors, throttled or

@@ -54,6 +54,7 @@ async fn show(
     let mut events = read_events().map_err(|error| error.to_string())?;
     let (mut members, mut has_had_report) = (Vec::new(), false);
     loop {
+        monitor.request_quotas(state.view == View::Quotas);
         if !state.is_paused {
             members = monitor.members();
         }

@@ -1,6 +1,7 @@
 //! The latest results of polling one member.
 
 use crate::display::printable;
+use crate::prefix_quota::PrefixUsage;
 use rusd_cluster::lifecycle::State;
 use rusd_pb::rusdpb::stats_request::Section;
 use rusd_pb::rusdpb::{ClientPrefixRow, MemberHealth, ReportResponse, StatsResponse};
@@ -43,6 +44,10 @@ pub struct MemberReport {
     pub health: Option<MemberHealth>,
     pub client_prefixes: Vec<ClientPrefixRow>,
     pub client_prefixes_evicted: u64,
+    /// From its metrics, if they were requested.
+    pub prefix_quotas: Option<PrefixUsage>,
+    /// They were, and could not be read.
+    pub lacks_metrics: bool,
 }
 
 impl From<StatsResponse> for MemberReport {
@@ -55,7 +60,7 @@ impl From<ReportResponse> for MemberReport {
     fn from(response: ReportResponse) -> MemberReport {
         let ReportResponse { stats, health, client_prefixes, client_prefixes_evicted } = response;
         let stats = stats.unwrap_or_default();
-        MemberReport { stats, health, client_prefixes, client_prefixes_evicted }
+        MemberReport { health, client_prefixes, client_prefixes_evicted, ..stats.into() }
     }
 }
 

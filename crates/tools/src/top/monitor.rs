@@ -3,6 +3,8 @@
 
 use super::member::{MemberReport, MemberStatus, PollError};
 use crate::display::printable;
+use crate::member_metrics::MemberMetrics;
+use crate::prefix_quota;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use rusd_base::error::Error;
@@ -12,7 +14,7 @@ use rusd_pb::rusdpb::monitor_client::MonitorClient;
 use rusd_pb::rusdpb::stats_client::StatsClient;
 use rusd_pb::rusdpb::stats_request::Section;
 use rusd_pb::rusdpb::{ReportRequest, StatsRequest};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
@@ -38,6 +40,7 @@ pub struct ClusterMonitor {
     endpoints: Vec<Rc<Client>>,
     /// The sections to request.
     sections: watch::Sender<Vec<Section>>,
+    wants_quotas: Cell<bool>,
     /// By member ID.
     members: RefCell<BTreeMap<u64, PolledMember>>,
     changed: Notify,
@@ -71,6 +74,7 @@ impl ClusterMonitor {
             interval,
             endpoints: endpoints.collect::<Result<_, _>>().map_err(|error| error.to_string())?,
             sections: watch::Sender::new(sections),
+            wants_quotas: Cell::new(false),
             members: RefCell::default(),
             changed: Notify::new(),
         });
@@ -114,6 +118,13 @@ impl ClusterMonitor {
     /// Requests other sections from now on, beginning at once.
     pub fn request(&self, sections: Vec<Section>) {
         self.sections.send_if_modified(|old| std::mem::replace(old, sections.clone()) != sections);
+    }
+
+    /// Reads the members' prefix quotas from now on, or no longer. That takes a scrape each.
+    pub fn request_quotas(&self, is_wanted: bool) {
+        if self.wants_quotas.replace(is_wanted) != is_wanted {
+            self.sections.send_modify(|_| ());
+        }
     }
 
     /// The cluster's ID and members, from the first endpoint that responds.
@@ -196,7 +207,13 @@ impl ClusterMonitor {
                     Some(found) => found,
                     None => self.find(id, &advertised).await?,
                 };
-                let response = self.stats(&found, id, &sections).await?;
+                let mut response = self.stats(&found, id, &sections).await?;
+                if self.wants_quotas.get() {
+                    let url = found.members().urls().concat();
+                    let metrics = MemberMetrics::at(&self.connection, &url).await;
+                    response.lacks_metrics = metrics.is_err();
+                    response.prefix_quotas = metrics.as_ref().ok().map(prefix_quota::usage);
+                }
                 client = Some(found);
                 Ok(response)
             });

@@ -26,8 +26,10 @@ const PROBLEM_WIDTH_MIN: usize = 12;
 const NUMBER_WIDTH_MIN: usize = 5;
 const PAGE_ROWS: usize = 10;
 const FILTER_BYTES_MAX: usize = 256;
+/// Columns that the names of all views need.
+const TABS_COLUMNS: u16 = 85;
 const HELP: &str =
-    "q quit  1-8 view  enter open row  esc back  / filter  t totals  s sort  p pause";
+    "q quit  1-9 view  enter open row  esc back  / filter  t totals  s sort  p pause";
 
 /// The choices that the user has made with the keyboard.
 pub struct ScreenState {
@@ -65,7 +67,7 @@ impl ScreenState {
             KeyCode::Char('t') => self.query.shows_totals = !self.query.shows_totals,
             KeyCode::Enter => self.drill_down(),
             KeyCode::Esc => self.go_back(),
-            KeyCode::Char(digit @ '1'..='8') => self.open(View::ALL[digit as usize - '1' as usize]),
+            KeyCode::Char(digit @ '1'..='9') => self.open(View::ALL[digit as usize - '1' as usize]),
             KeyCode::Tab | KeyCode::Right => self.open(next(View::ALL.iter(), self.view)),
             KeyCode::BackTab | KeyCode::Left => self.open(next(View::ALL.iter().rev(), self.view)),
             KeyCode::Char('s') => self.query.sort = next(SortKey::ALL.iter(), self.query.sort),
@@ -141,7 +143,9 @@ impl ScreenState {
         .areas(frame.area());
         draw_members(frame, header, members);
         let names = View::ALL.iter().zip(1..).flat_map(|(view, number)| {
-            let name = Span::from(format!("{number}:{}", view.name()));
+            let is_short = *view == View::Deletions && tabs.width < TABS_COLUMNS;
+            let name =
+                Span::from(format!("{number}:{}", if is_short { "dels" } else { view.name() }));
             [if *view == self.view { name.reversed() } else { name }, Span::from(" ")]
         });
         frame.render_widget(Line::from_iter(names), tabs);
@@ -162,8 +166,10 @@ impl ScreenState {
         };
         match table.rows.is_empty() {
             false => self.draw_rows(frame, body, detail, &table),
-            true if members.iter().any(has_section) => frame.render_widget("(none)", body),
-            true => frame.render_widget("(waiting for the members)", body),
+            true if members.iter().any(has_section) => {
+                frame.render_widget(Line::from("(none)"), body)
+            }
+            true => frame.render_widget(Line::from("(waiting for the members)"), body),
         }
     }
 

@@ -1,10 +1,10 @@
 //! The views: each adds up one section of all members' responses into a table.
 
 use super::member::{MemberReport, MemberStatus};
-use super::members_view;
 use super::query::{DrillDown, TableQuery};
 use super::rates::{CounterRow, SortKey, UsageRates, row_pairs, seconds_between};
 use super::table::{Cell, ColumnSpec, Table};
+use super::{members_view, quotas_view};
 use rusd_pb::rusdpb::stats_request::Section;
 use rusd_pb::rusdpb::{self as stats, StatsResponse};
 use serde_json::json;
@@ -22,12 +22,13 @@ pub enum View {
     Slow,
     Deletions,
     Members,
+    Quotas,
 }
 
 impl View {
-    pub const ALL: [View; 8] = {
+    pub const ALL: [View; 9] = {
         use View::*;
-        [Prefixes, Clients, Keys, Watchers, Leases, Slow, Deletions, Members]
+        [Prefixes, Clients, Keys, Watchers, Leases, Slow, Deletions, Members, Quotas]
     };
 
     pub fn name(self) -> &'static str {
@@ -40,10 +41,12 @@ impl View {
             View::Slow => "slow",
             View::Deletions => "deletions",
             View::Members => "members",
+            View::Quotas => "quotas",
         }
     }
 
-    /// The section that it needs. The members' totals are in every response.
+    /// The section that it needs. The members' totals are in every response, and the quotas are
+    /// in their metrics.
     pub fn section(self) -> Option<Section> {
         Some(match self {
             View::Prefixes => Section::Prefixes,
@@ -53,7 +56,7 @@ impl View {
             View::Leases => Section::Leases,
             View::Slow => Section::SlowRequests,
             View::Deletions => Section::Deletions,
-            View::Members => return None,
+            View::Members | View::Quotas => return None,
         })
     }
 
@@ -75,6 +78,7 @@ impl View {
             View::Slow => slow_requests(members),
             View::Deletions => deletions(members),
             View::Members => members_view::table(members),
+            View::Quotas => quotas_view::table(members),
         };
         if query.shows_totals && self.has_counters() {
             table.label_as_totals();
@@ -419,6 +423,7 @@ fn deletions(members: &[MemberStatus]) -> Table {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use crate::member_metrics::MemberMetrics;
 
     /// A member that served `calls` Range calls for `name` in two seconds. `name` is also every
     /// other key and name in its response.
@@ -447,7 +452,10 @@ pub(super) mod tests {
             response.deletions.push(stats::Deletion { method: text.clone(), ..Default::default() });
             let slow = stats::SlowRequest { code: text.clone(), ..Default::default() };
             response.slow_requests.push(slow);
-            response.into()
+            let series = format!("rusd_prefix_quota_used_keys{{mode=\"rule\",prefix=\"{text}\"}}");
+            let metrics = MemberMetrics { series: [(series, 1.0)].into(), clock: None };
+            let prefix_quotas = Some(crate::prefix_quota::usage(&metrics));
+            MemberReport { prefix_quotas, ..response.into() }
         };
         let mut member = MemberStatus { name: "m".to_owned(), ..MemberStatus::default() };
         let sections = || View::ALL.into_iter().filter_map(View::section).collect();

@@ -51,9 +51,14 @@ func run(f *harness.Flags) {
 		}
 	}
 	step.Must(json.Unmarshal(step.Get(os.ReadFile(*file)), &dashboard))
-	// Several metrics exist only with peers or with TLS.
-	member := harness.Started(harness.Opts{Bins: harness.Copies(3, f.Rusd), TLS: "self"})[0]
+	// Several metrics exist only with peers, with TLS, or after a refusal for a prefix quota.
+	rules := filepath.Join(harness.TempDir(), "quotas.yaml")
+	step.Must(os.WriteFile(rules, []byte("rules: [{prefix: key, keys: 1, bytes: 1Mi}]"), 0o600))
+	member := harness.Started(harness.Opts{Bins: harness.Copies(3, f.Rusd), TLS: "self", Extra: []string{"--prefix-quota-file", rules}})[0]
 	step.Get(member.Put("key", nil))
+	if _, err := member.Put("key2", nil); err == nil {
+		step.Failf("the prefix quota refused nothing")
+	}
 	queries := 0
 	// Round trips to peers are first measured some seconds after the start.
 	step.Must(harness.Eventually(time.Minute, func() error {

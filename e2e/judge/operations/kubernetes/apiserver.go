@@ -43,6 +43,8 @@ type apiServer struct {
 	*harness.Node
 	client http.Client
 	certs  *harness.Certs
+	// timeout is that of each request by ask.
+	timeout time.Duration
 }
 
 // compactEvery is what the API server waits between two compactions, of what was written before the last.
@@ -51,7 +53,7 @@ const compactEvery = 5 * time.Second
 func newAPIServer(bin string, etcd *harness.Node) *apiServer {
 	certs := harness.MakeCerts(etcd.Cwd)
 	s := &apiServer{Node: &harness.Node{Name: "apiserver", Bin: bin, Cwd: etcd.Cwd, Log: filepath.Join(etcd.Cwd, "apiserver.log"),
-		Addr: fmt.Sprintf("127.0.0.1:%d", harness.FreePort()), TLS: certs.Client}, certs: certs}
+		Addr: fmt.Sprintf("127.0.0.1:%d", harness.FreePort()), TLS: certs.Client}, certs: certs, timeout: harness.OpTimeout}
 	_, port, _ := strings.Cut(s.Addr, ":")
 	s.Args = []string{
 		"--etcd-servers", "http://" + etcd.Addr, "--etcd-compaction-interval", compactEvery.String(),
@@ -83,7 +85,7 @@ type refused struct {
 	text string
 }
 
-func (r refused) Error() string { return fmt.Sprintf("%d: %.300s", r.code, r.text) }
+func (r refused) Error() string { return fmt.Sprintf("%d: %.500s", r.code, r.text) }
 
 // is tells whether the API server answered with this code.
 func is(err error, code int) bool {
@@ -93,7 +95,7 @@ func is(err error, code int) bool {
 
 // ask sends a request with a body of JSON, if any, and reads the answer's into a value, if any.
 func (s *apiServer) ask(method, path string, body, answer any) error {
-	ctx, cancel := harness.Ctx(harness.OpTimeout)
+	ctx, cancel := harness.Ctx(s.timeout)
 	defer cancel()
 	response, err := s.open(ctx, method, path, body)
 	if err != nil {
@@ -118,6 +120,9 @@ func (s *apiServer) open(ctx context.Context, method, path string, body any) (*h
 		return nil, err
 	}
 	request.Header.Set("Content-Type", "application/json")
+	if method == "PATCH" {
+		request.Header.Set("Content-Type", "application/merge-patch+json")
+	}
 	response, err := s.client.Do(request)
 	if err != nil {
 		return nil, err

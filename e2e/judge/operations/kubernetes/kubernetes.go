@@ -15,7 +15,7 @@ import (
 
 var Command = harness.Command{
 	Name:     "kubernetes",
-	Help:     "the API server of Kubernetes writes, lists and watches while its etcd is killed; it is built once, which takes long",
+	Help:     "the API server of Kubernetes writes, lists and watches while its etcd is killed, and outlives runaway clients; it is built once, which takes long",
 	Programs: []harness.Program{harness.Rusd, harness.Etcdutl},
 	Run:      run,
 }
@@ -68,6 +68,9 @@ func run(f *harness.Flags) {
 				step.Failf("%d lists were read by RangeStream", streamed)
 			}
 		})
+	}
+	if !*undo && !*real {
+		runRunaways(cases, bin, f.Rusd)
 	}
 	cases.End()
 }

@@ -2,6 +2,7 @@
 
 use super::survey::{Seen, Survey};
 use crate::member_metrics::MemberMetrics;
+use crate::prefix_quota;
 use rusd_base::ids::MemberId;
 use rusd_pb::etcdserverpb as rpc;
 use std::collections::BTreeMap;
@@ -9,6 +10,7 @@ use std::collections::BTreeMap;
 const DAY_SECONDS: i64 = 24 * 60 * 60;
 const CERTIFICATE_DAYS_MIN: i64 = 30;
 const QUOTA_SHARE_MAX: f64 = 0.8;
+const PREFIX_QUOTA_SHARE_MAX: f64 = 0.9;
 /// From here on etcd warns, too.
 const CLOCKS_APART_SECONDS_MAX: f64 = 1.0;
 const LAG_ENTRIES_MAX: u64 = 1000;
@@ -66,6 +68,7 @@ pub fn of(survey: &Survey) -> Vec<Finding> {
         }
     }
     all.extend(stores(survey));
+    all.extend(prefix_quotas(&survey.members));
     all.extend(clocks(&survey.members));
     all.extend(
         survey.expiries.iter().filter_map(|(place, end)| certificate(place, end - survey.now)),
@@ -212,6 +215,34 @@ fn stores(survey: &Survey) -> Vec<Finding> {
         all.push((Urgency::Now, format!("{text} at revision {revision}. {next}")));
     } else if most.len() > 1 {
         all.push((Urgency::Fine, format!("{these} hold the same up to revision {revision}")));
+    }
+    all
+}
+
+/// A member without the others' rules, such as an etcd, lets its clients exceed them.
+fn prefix_quotas(members: &[Seen]) -> Vec<Finding> {
+    let (mut all, mut alike) = (Vec::new(), BTreeMap::<_, Vec<String>>::new());
+    for (seen, page) in members.iter().filter_map(|seen| Some((seen, seen.page.as_ref().ok()?))) {
+        alike.entry(prefix_quota::rules(page)).or_default().push(name(seen));
+        if prefix_quota::has_failed_reload(page) {
+            let next = "It keeps its old rules, but would not start. Its log has the reason";
+            let text = format!("{} has rejected its --prefix-quota-file. {next}", name(seen));
+            all.push((Urgency::Soon, text));
+        }
+        for ((_, prefix), numbers) in prefix_quota::usage(page) {
+            if prefix_quota::share(&numbers) > Some(PREFIX_QUOTA_SHARE_MAX) {
+                let text = format!("the prefix {prefix} is near its quota, or beyond it");
+                all.push((Urgency::Soon, format!("{text}. See: rusd top --view quotas")));
+            }
+        }
+    }
+    let mut groups = Vec::from_iter(alike.into_values());
+    groups.sort_by_key(Vec::len);
+    if let Some(most) = groups.pop().filter(|_| !groups.is_empty()) {
+        let (these, others) = (most.join(", "), groups.concat().join(", "));
+        let next = "Give all members the same --prefix-quota-* flags and file; etcd enforces none";
+        let text = format!("the prefix quotas of {others} differ from those of {these}. {next}");
+        all.push((Urgency::Soon, text));
     }
     all
 }

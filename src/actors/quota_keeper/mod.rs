@@ -1,0 +1,94 @@
+//! QuotaKeeper: counts the usage of prefixes after a start, a compaction, a new store or new rules,
+//! and reloads `--prefix-quota-file`. It runs only with prefix quotas, on a thread of its own.
+//!
+//! A write that fits never waits for it. `crates/quota` has the decisions.
+
+pub mod handle;
+mod metrics;
+mod rules_file;
+
+pub use handle::PrefixQuotas;
+pub use rules_file::RulesFile;
+
+use crate::actors::rt::{Life, Restartable};
+use rusd_base::clock::Clock;
+use rusd_quota::GROWTH_INTERVAL;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How often it checks whether a count is due.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const RELOAD_INTERVAL: Duration = Duration::from_millis(500);
+/// With more prefixes than a table holds, it finds the largest ones again after at least this long,
+/// and after this many times as long as the last count took.
+const OVERFLOW_PAUSE: (Duration, u32) = (Duration::from_secs(1), 50);
+
+/// See the module.
+pub struct QuotaKeeper {
+    quotas: Arc<PrefixQuotas>,
+    file: RulesFile,
+    clock: Arc<dyn Clock>,
+    /// When each is next due.
+    reload_at: Instant,
+    sample_at: Instant,
+    overflow_count_at: Instant,
+}
+
+impl QuotaKeeper {
+    pub fn new(quotas: Arc<PrefixQuotas>, file: RulesFile, clock: Arc<dyn Clock>) -> QuotaKeeper {
+        let now = clock.now();
+        let (reload_at, sample_at) = (now + RELOAD_INTERVAL, now + GROWTH_INTERVAL);
+        QuotaKeeper { quotas, file, clock, reload_at, sample_at, overflow_count_at: now }
+    }
+
+    fn poll(&mut self, life: &mut Life<'_, Self>) {
+        let now = self.clock.now();
+        if now >= self.reload_at {
+            self.reload_at = now + RELOAD_INTERVAL;
+            if self.file.reload() {
+                self.count();
+            }
+        }
+        let compacted = self.quotas.reader.compact_revision();
+        let is_due = {
+            let ledger = self.quotas.ledger.lock();
+            !ledger.is_current(compacted)
+                || ledger.has_overflow_grown() && now >= self.overflow_count_at
+        };
+        if is_due {
+            self.count();
+        }
+        if now >= self.sample_at {
+            self.sample_at = now + GROWTH_INTERVAL;
+            let size = self.quotas.store_size();
+            self.quotas.ledger.lock().sample_growth(size);
+        }
+        life.later(POLL_INTERVAL, Self::poll);
+    }
+
+    fn count(&mut self) {
+        let (quotas, begun) = (&self.quotas, self.clock.now());
+        let (rules, compacted) = (self.file.rules.clone(), quotas.reader.compact_revision());
+        let count = quotas.ledger.lock().begin_count(rules, compacted);
+        let (result, size) = (count.run(&quotas.reader), quotas.store_size());
+        quotas.ledger.lock().finish_count(result, size);
+        quotas.changed.notify_waiters();
+        metrics::set_rules(&self.file.rules, quotas.is_automatic, self.file.has_failed);
+        let took = self.clock.now() - begun;
+        self.overflow_count_at = begun + OVERFLOW_PAUSE.0.max(took * OVERFLOW_PAUSE.1);
+        tracing::debug!(?took, "counted the usage of prefixes");
+    }
+}
+
+impl Restartable for QuotaKeeper {
+    const NAME: &'static str = "QuotaKeeper";
+
+    fn inherit(&mut self, panicked: Self) {
+        self.file = panicked.file;
+    }
+
+    fn started(&mut self, life: &mut Life<'_, Self>) {
+        self.count();
+        self.poll(life);
+    }
+}
