@@ -15,7 +15,7 @@ fn parse(args: &[String], env: &[(String, String)]) -> (Invocation, Extensions) 
     if args.get(1).is_some_and(|word| !word.starts_with('-')) {
         return (Invocation::parse(args, env, default_host), Extensions::default());
     }
-    let (command, extensions) = rusd_config::parse::parse_with_extensions(args, env, default_host);
+    let (command, extensions) = rusd_tools::default_release::parse(args, env, default_host);
     (Invocation::Command(Box::new(command.into())), extensions)
 }
 

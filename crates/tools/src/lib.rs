@@ -7,6 +7,7 @@ pub mod check;
 pub mod cluster;
 mod command;
 pub mod daemon;
+pub mod default_release;
 mod display;
 pub mod du;
 pub mod etcdctl_flags;

@@ -1,6 +1,6 @@
 //! A member that is another release of etcd 3.5 than the usual one: what it says, and what differs.
 
-use super::daemon::{Member, members, single_with, start};
+use super::daemon::{Member, free_port, members, single_with, start};
 use rusd::pb::etcdserverpb as rpc;
 use rusd::pb::etcdserverpb::watch_request::RequestUnion;
 
@@ -102,6 +102,41 @@ async fn a_directory_of_another_version_names_it() {
     member.kill();
     member.more("--etcd-version", "3.7");
     member.fails("--etcd-version=3.6 would fit").await;
+}
+
+#[tokio::test]
+async fn an_unknown_patch_release_is_reported_as_given_with_one_warning() {
+    let member = single_with(&["--etcd-version=3.7.99"], "").await;
+    assert_eq!(member.status().await.version, "3.7.99");
+    assert_eq!(member.log().matches("does not know the etcd release").count(), 1);
+}
+
+#[tokio::test]
+async fn without_a_version_only_a_single_member_starts_as_its_directory() {
+    for minor in ["3.6", "3.7"] {
+        let mut all = members(1, &[]);
+        all[0].more("--etcd-version", minor);
+        let member = &mut start(all, "").await[0];
+        member.until(minor, async || versions(member).await[1].starts_with(minor)).await;
+        member.stop().await;
+        member.less("--etcd-version");
+        member.run("").await;
+        assert!(member.status().await.version.starts_with(minor));
+        member.logged("starting as the version of the data directory").await;
+
+        let peer_ur_ls = vec![format!("http://127.0.0.1:{}", free_port())];
+        let learner = rpc::MemberAddRequest { peer_ur_ls, is_learner: true };
+        member.cluster().member_add(learner).await.unwrap();
+        member.kill();
+        member.fails(&format!("--etcd-version={minor} would fit")).await;
+    }
+    let mut all = members(2, &[]);
+    all.iter_mut().for_each(|member| member.more("--etcd-version", "3.6"));
+    let member = &mut start(all, "").await[0];
+    member.until("3.6", async || versions(member).await[1] == "3.6.0").await;
+    member.stop().await;
+    member.less("--etcd-version");
+    member.fails("name their exact release: `etcdctl endpoint status`").await;
 }
 
 /// What members of these versions answer otherwise than those of 3.5.

@@ -21,6 +21,7 @@ use rusd_storage::import::{self, ImportError};
 use rusd_storage::initial_state::Beginning;
 use rusd_storage::snap;
 use rusd_storage::wal::{WalError, inspect};
+use serde_json::Value;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -52,6 +53,8 @@ struct Stored {
     database_bytes: u64,
     /// A snapshot file that does not end in a checksum.
     lacks_checksum: bool,
+    /// Entries that the database lacks change the members, or begin or end a downgrade.
+    has_late_changes: bool,
 }
 
 /// The findings of a snapshot's integrity check, and the progress bar of the whole command.
@@ -273,6 +276,7 @@ fn of_directory(
         } else {
             // It comes to the database when the next member starts.
             stored.database_bytes += entry.data.len() as u64;
+            stored.has_late_changes |= changes_members_or_downgrade(&entry);
         }
         Ok(())
     };
@@ -282,6 +286,40 @@ fn of_directory(
         .map_err(|error| error.to_string())?;
     stored.cluster = Some(cluster);
     Ok(stored)
+}
+
+fn changes_members_or_downgrade(entry: &Entry) -> bool {
+    Change::of(entry).is_some()
+        || matches!(payload(entry), Ok(Payload::V3(it)) if it.downgrade_info_set.is_some())
+}
+
+/// The cluster version of a directory that 3.5 would refuse, if its cluster is sure to have one
+/// member, learners included. `None` in any doubt.
+pub(crate) fn lone_member_version(root: &Path, wal: Option<&Path>) -> Option<Version> {
+    let database = File::open(root.join("member/snap/db")).ok()?;
+    let rows = BTreeMap::from_iter(import::rows(&database, b"cluster").ok()?);
+    let version = Version::parse(str::from_utf8(rows.get(version::CLUSTER_VERSION)?).ok()?)?;
+    let downgrade = rows.get(&b"downgrade"[..]).map(|row| serde_json::from_slice::<Value>(row));
+    let is_downgrading = downgrade.transpose().ok()?.is_some_and(|row| row["enabled"] != false);
+    // Before the log is read, which most starts need not.
+    if version < FROM_THE_DATABASE || is_downgrading || import::members(&database).ok()?.len() != 1
+    {
+        return None;
+    }
+    let stored = of_directory(root, wal, &mut Silent).ok()?;
+    let members = stored.cluster.as_ref()?.members();
+    let is_alone = members.iter().map(|member| member.id).eq(stored.rows.keys().copied());
+    let is_settled =
+        !stored.has_late_changes && members.version().and_then(Version::parse) == Some(version);
+    (is_alone && is_settled).then_some(version)
+}
+
+struct Silent;
+
+impl Report for Silent {
+    fn finding(&mut self, _: Finding) {}
+
+    fn progress(&mut self, _: &str, _: u64, _: u64) {}
 }
 
 /// Has the cluster take an entry, if it is about that.
