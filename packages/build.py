@@ -27,8 +27,6 @@ TOOLS = {"etcdctl": "go.etcd.io/etcd/etcdctl/v3", "etcdutl": "go.etcd.io/etcd/et
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 # Which etcd the program is, see docs/flags.md. Each stands for its newest release that rusd knows.
 MINORS = ["3.5", "3.6", "3.7"]
-# Manifests may name the images of these, which earlier builds of this version had.
-FORMER_RELEASES = ["3.5.36", "3.6.17", "3.7.4"]
 # The manual that the packages ship.
 PAGES = [
     "README.md",
@@ -158,8 +156,7 @@ def image_settings(version: str, releases: dict[str, str]) -> dict[str, dict[str
 
     # kubeadm reads the version of etcd out of the tag, and writes its flags by it.
     names = {f"rusd:{etcd}-rusd{version}": settings(minor) for minor, etcd in releases.items()}
-    former = {f"rusd:{etcd}-rusd{version}": settings(etcd) for etcd in FORMER_RELEASES}
-    return {f"rusd:{version}": settings("3.5")} | former | names
+    return {f"rusd:{version}": settings("3.5")} | names
 
 
 def own_version() -> str:
