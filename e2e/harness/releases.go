@@ -24,7 +24,14 @@ func BuildEtcd(bin, minor string) (path string) {
 // BuildRelease builds a release of etcd, such as 3.7.1, into a directory, unless it is there.
 func BuildRelease(bin, release string) (path string) {
 	path = filepath.Join(bin, "etcd-"+release)
-	BuildProgram(path, "go.etcd.io/etcd/server/v3@v"+release, "")
+	// A pre-release may require older versions of etcd's other modules, and would report theirs.
+	var goMod string
+	if strings.Contains(release, "-") {
+		for _, module := range []string{"api", "client/pkg", "client", "pkg"} {
+			goMod += "require go.etcd.io/etcd/" + module + "/v3 v" + release + "\n"
+		}
+	}
+	BuildProgram(path, "go.etcd.io/etcd/server/v3@v"+release, goMod)
 	return path
 }
 

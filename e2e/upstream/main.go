@@ -87,7 +87,7 @@ func examine(root, rusd, release string) {
 	known, isEmulated := harness.KnownRelease(minorOf(release))
 	reportAdditions(harness.BuildRelease(bin, known), known, etcd, release)
 	if !isEmulated {
-		worksOrRefuses(rusd, etcd, known)
+		worksOrRefuses(rusd, etcd, minorOf(release), known)
 		return
 	}
 	etcdutl := filepath.Join(bin, "etcdutl-"+release)

@@ -19,9 +19,11 @@ const startLimit = 30 * time.Second
 
 // worksOrRefuses starts rusd, with no release and as the newest known one, on the directory of an etcd that it does not
 // emulate. It must serve the data and give it back, or exit with no file changed.
-func worksOrRefuses(rusd, etcd, known string) {
+func worksOrRefuses(rusd, etcd, minor, known string) {
 	for _, emulated := range []string{"", known} {
 		member := harness.Single(harness.Opts{Bins: []string{etcd}})
+		// Until then the directory is that of any version.
+		member.WaitVersion(minor, startLimit)
 		step.Get(member.Put("key", []byte("value")))
 		member.Term()
 		before := digests(member.Dir)
