@@ -28,6 +28,9 @@ func number(text, name string) (value int64) {
 // RSS in bytes.
 func (n *Node) RSS() int64 { return number(n.proc("status"), "VmRSS:") << 10 }
 
+// AnonymousRSS is the part of RSS that is in no file, which the kernel cannot reclaim.
+func (n *Node) AnonymousRSS() int64 { return number(n.proc("status"), "RssAnon:") << 10 }
+
 // PeakRSS is the most that it has been, since ForgetPeak.
 func (n *Node) PeakRSS() int64 { return number(n.proc("status"), "VmHWM:") << 10 }
 

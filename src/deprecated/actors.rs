@@ -251,3 +251,11 @@ pub fn start_checkpointer(
         install,
     )
 }
+
+#[doc(hidden)]
+impl crate::actors::checkpointer::Trigger {
+    #[deprecated]
+    pub fn insist(&mut self) {
+        self.force();
+    }
+}

@@ -163,7 +163,7 @@ pub async fn start(
     if config.experimental_initial_corrupt_check && booted.existed {
         let checked = checker.at_start().await;
         // A store that cannot be read has no hash, and is exchanged.
-        let is_damaged = state.machine.failure().or(state.machine.flaw()).is_some();
+        let is_damaged = state.machine.failure().or(state.machine.bad_page()).is_some();
         if !is_damaged || state.cluster.members().iter().count() < 2 {
             checked?;
         }
@@ -197,7 +197,7 @@ pub async fn start(
         trigger.note_v2(base.clock.now());
     }
     if booted.version_fell_at > 0 {
-        trigger.insist();
+        trigger.force();
     }
     let stores = Arc::new(Stores::new(transport.clone()));
     let (viewed, sender) = (engine.clone(), transport.clone());

@@ -1,106 +1,122 @@
 //! Classic mistakes that the simulation must find when they are put back, one at a time.
 
-/// All of them.
-pub const BUGS: &[Bug] = &[
-    Bug::VoteNotSaved,
-    Bug::SaveNotAwaited,
-    Bug::ReadContextReused,
-    Bug::RevokesByAnyone,
-    Bug::AppliedTwice,
-    Bug::ReadNotAwaited,
-    Bug::HistorySkipped,
-    Bug::MembersNotSecured,
-    Bug::PermissionsKept,
-    Bug::LeasesForgotten,
-    Bug::EntriesNotHeld,
-    Bug::OnePosition,
-    Bug::PeersForgotten,
-    Bug::CommitBeforeEntries,
-    Bug::CutLogTrusted,
-    Bug::ReadsWithoutStore,
-    Bug::AppliedOtherwise,
-    Bug::LostEntryForgotten,
-    Bug::SkipNotReported,
-    Bug::LeasesNotRestored,
-    Bug::FullNoticeSentOnce,
-    Bug::RevokesForgotten,
-    Bug::RenewalWaitsForApply,
-    Bug::WithoutSelfJoin,
-    Bug::FounderServesAlone,
-    Bug::FailedFetchIgnored,
-    Bug::DivergenceNotMarked,
-    Bug::DivergedStoreSalvaged,
-];
+use crate::plan::{DAMAGE_FROM, LIFECYCLE_FROM, Plan, SLOW_LEADERS_FROM, WIPES_FROM};
 
-/// What is wrong.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bug {
+/// Seeds within which a bug must be found.
+const SEEDS_MAX: usize = 1_000;
+
+/// Declares [`Bug`], and a test for each row that says where to search and for which violations.
+macro_rules! bugs {
+    ($($(#[$doc:meta])* $name:ident $(: $searches:expr, $violations:literal)?;)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Bug { $($(#[$doc])* $name),* }
+        pub const BUGS: &[Bug] = &[$(Bug::$name),*];
+        $($(#[test] #[allow(non_snake_case)] fn $name() {
+            $searches.into_iter().for_each(|search| Bug::$name.is_found(search, $violations));
+        })?)*
+    };
+}
+
+bugs! {
     /// The vote is not written down: a member that restarts may vote twice in a term.
-    VoteNotSaved,
+    VoteNotSaved: twice(5, 34), "election safety, log matching, leader completeness, members";
     /// Writes are said to be on disk before they are (what etcd#14370 came down to).
-    SaveNotAwaited,
+    SaveNotAwaited: twice(1, 1),
+        "durability, the log ends at, election safety, log matching, leader completeness";
     /// A retried read index keeps its context, so that old heartbeat answers count (etcd#20418).
-    ReadContextReused,
+    ReadContextReused: twice(1, 1), "stale read, members";
     /// A leader that was deposed still has its expired leases revoked (etcd#15247).
-    RevokesByAnyone,
+    RevokesByAnyone: twice(70, 34), "before its time";
     /// A start applies entries again that the store already has.
-    AppliedTwice,
+    AppliedTwice: twice(1, 1), "machine, order, leases, watcher, wrong read, the log ends at";
     /// A linearizable read does not wait until its index is applied.
-    ReadNotAwaited,
+    ReadNotAwaited: twice(1, 1), "stale read";
     /// A watcher that comes back misses what happened meanwhile.
-    HistorySkipped,
+    HistorySkipped: twice(1, 1), "watcher";
     /// A member does not write down for good who the members are before it acts on it.
-    MembersNotSecured,
+    MembersNotSecured: from(1, |it| it.churn),
+        "election safety, log matching, leader completeness, members";
     /// What a user was permitted counts although users or roles have changed since.
-    PermissionsKept,
+    PermissionsKept: from(567, |it| it.users), "permission";
     /// A snapshot for a member has no leases.
-    LeasesForgotten,
+    LeasesForgotten: twice(1, 1), "leases, machine";
     /// Entries that follow a leader's snapshot do not wait until that is in place, and are lost.
-    EntriesNotHeld,
+    EntriesNotHeld: twice(1, 1), "order";
     /// A start has members begin where the store does, and not at their snapshot.
-    OnePosition,
+    OnePosition: twice(1, 1), "machine, members";
     /// The transport does not hear who the members are that a leader's snapshot has.
-    PeersForgotten,
+    PeersForgotten: from(89, |it| it.churn && it.snapshots), "liveness";
     /// A commit index is written down before the entries that came with it.
-    CommitBeforeEntries,
+    CommitBeforeEntries: any(32), "the log ends at";
     /// A member starts on a log that has lost what was synced.
-    CutLogTrusted,
+    CutLogTrusted: from(DAMAGE_FROM, |it| !it.snapshots && !it.churn),
+        "election safety, log matching, leader completeness, lost write";
     /// A member that has given up its store goes on reading from it.
-    ReadsWithoutStore,
+    ReadsWithoutStore: from(DAMAGE_FROM, |it| !it.users), "stale read, wrong read";
     /// One member stores another value for one put, and nothing else goes wrong. This one the
     /// members must find themselves: it is a violation if they take more than a second, or do not
     /// heal.
-    AppliedOtherwise,
+    AppliedOtherwise;
     /// A restart forgets the proof that the log has lost entries.
-    LostEntryForgotten,
+    LostEntryForgotten: from(LIFECYCLE_FROM + 314, rolls_back),
+        "leader completeness, log matching, lost write, another history";
     /// WatchHub does not learn of events that did not fit into its feed.
-    SkipNotReported,
+    SkipNotReported: twice(1, 245), "watcher";
     /// LeaseKeeper does not learn of the leases in a leader's snapshot.
-    LeasesNotRestored,
+    LeasesNotRestored: from(414, |it| it.snapshots), "never expires";
     /// DiskKeeper does not repeat the notice that its disk is full.
-    FullNoticeSentOnce,
+    FullNoticeSentOnce: from(LIFECYCLE_FROM, |it| !it.churn), "full disks";
     /// A LeaseKeeper that was restarted renews a lease whose revoke is still on its way.
-    RevokesForgotten,
+    RevokesForgotten: any(461), "before its time";
     /// A renewal counts only once the leader has applied all that is committed.
-    RenewalWaitsForApply,
+    RenewalWaitsForApply: any(SLOW_LEADERS_FROM), "despite a renewal";
     /// A wiped member whose peers are down starts under its old ID, as without `--self-join`.
-    WithoutSelfJoin,
+    WithoutSelfJoin: any(WIPES_FROM + 3), "leader completeness";
     /// A founder serves clients before a majority of the seeds vote.
-    FounderServesAlone,
+    FounderServesAlone: from(WIPES_FROM + 257, |it| it.starts_empty && !it.spares_quorum),
+        "lost write";
     /// A repair goes on waiting for a donor that has refused.
-    FailedFetchIgnored,
+    FailedFetchIgnored: any(DAMAGE_FROM), "liveness";
     /// A repair does not record that the store was outvoted, so a restart serves it again.
-    DivergenceNotMarked,
+    DivergenceNotMarked: any(DAMAGE_FROM), "machine, wrong read, agreement";
     /// A repair takes an outvoted store for a corrupt one, and salvages it.
-    DivergedStoreSalvaged,
+    DivergedStoreSalvaged: any(DAMAGE_FROM), "machine, wrong read, agreement";
+}
+
+/// The first seed, and the plans that are tried. It is close to where the bug was found before, so
+/// that the tests are quick; after a change, `make sim SEEDS=5000 BUG=…` shows where that is.
+type Search = (u64, fn(Plan) -> bool);
+
+fn from(first: u64, wanted: fn(Plan) -> bool) -> [Search; 1] {
+    [(first, wanted)]
+}
+
+fn any(first: u64) -> [Search; 1] {
+    from(first, |_| true)
+}
+
+/// Among the seeds whose members stay, and among those where they come and go.
+fn twice(stable: u64, churning: u64) -> [Search; 2] {
+    [(stable, |plan| !plan.churn), (churning, |plan| plan.churn)]
+}
+
+fn rolls_back(plan: Plan) -> bool {
+    plan.founders == 3 && !plan.snapshots && !plan.churn
 }
 
 impl Bug {
     /// Whether one member stores another value for one put, and no random fault occurs.
     pub fn plants_difference(self) -> bool {
-        matches!(
-            self,
-            Bug::AppliedOtherwise | Bug::DivergenceNotMarked | Bug::DivergedStoreSalvaged
-        )
+        [Bug::AppliedOtherwise, Bug::DivergenceNotMarked, Bug::DivergedStoreSalvaged]
+            .contains(&self)
+    }
+
+    /// Asserts that the first violation is one of `kinds`, which commas separate.
+    fn is_found(self, (first, wanted): Search, kinds: &str) {
+        let mut seeds = (first..).filter(|seed| wanted(Plan::of(*seed))).take(SEEDS_MAX);
+        let run = |seed| Some((seed, crate::world::run(seed, Some(self)).violation?));
+        let (seed, violation) = seeds.find_map(run).expect("no seed finds it");
+        crate::eprint(&format!("{self:?} is found by seed {seed}: {violation}"));
+        assert!(kinds.split(", ").any(|kind| violation.contains(kind)), "want one of: {kinds}");
     }
 }

@@ -198,11 +198,8 @@ fn txn(key: Bytes, value: Bytes, other: Bytes) -> rpc::TxnRequest {
     use rpc::compare::{CompareResult, CompareTarget, TargetUnion};
     use rpc::request_op::Request;
     let put = |key: &Bytes| {
-        let put = rpc::PutRequest {
-            key: key.clone(),
-            value: value.clone(),
-            ..rpc::PutRequest::default()
-        };
+        let (key, value) = (key.clone(), value.clone());
+        let put = rpc::PutRequest { key, value, ..Default::default() };
         rpc::RequestOp { request: Some(Request::RequestPut(put)) }
     };
     let delete = rpc::DeleteRangeRequest { key: key.clone(), ..rpc::DeleteRangeRequest::default() };

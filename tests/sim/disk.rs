@@ -5,7 +5,7 @@ use bytes::Bytes;
 use rusd_cluster::state::Cluster;
 use rusd_mvcc::BUCKETS;
 use rusd_mvcc::backend::{
-    Backend, BackendError, Batch, Bucket, MemBackend, Part, Piece, RowReader,
+    Backend, BackendError, Batch, Bucket, MemBackend, Op, Part, Piece, RowReader,
 };
 use rusd_pb::raftpb::{Entry, HardState};
 use rusd_raft::log::{Archive, LogSummary};
@@ -14,7 +14,7 @@ use rusd_testkit::TestRng;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 /// Newest batches of the store that a crash may lose.
 const BATCHES_LOST_MAX: u64 = 40;
@@ -101,44 +101,44 @@ pub struct Disk(Arc<Mutex<Log>>);
 
 impl Disk {
     fn log(&self) -> MutexGuard<'_, Log> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unwrap()
     }
 
     /// Appends entries, then the hard state; synced from the moment `done` on, if at all.
     pub fn save(&self, state: Option<&HardState>, entries: &[Entry], done: Option<u64>) {
-        let mut log = self.log();
-        for entry in entries {
-            log.take(Record::Entry(entry.clone()));
-        }
-        if let Some(state) = state {
-            log.take(Record::State(*state));
-        }
-        if let Some(done) = done {
-            let count = log.records.len();
-            log.synced.push((done, count));
-        }
+        let entries = entries.iter().cloned().map(Record::Entry);
+        self.append(entries.chain(state.copied().map(Record::State)), done);
     }
 
-    /// What is on disk for good at a moment: the newest entry of it.
+    /// Writes down a leader's snapshot, synced from the moment `done` on.
+    pub fn install(&self, index: u64, term: u64, done: u64) {
+        self.append([Record::Installed(index, term)], Some(done));
+    }
+
+    fn append(&self, records: impl IntoIterator<Item = Record>, done: Option<u64>) {
+        let log = &mut *self.log();
+        records.into_iter().for_each(|record| log.take(record));
+        log.synced.extend(done.map(|done| (done, log.records.len())));
+    }
+
+    /// What `read` finds in the newest record that is on disk for good at a moment; or 0.
+    fn newest_synced(&self, now: u64, read: fn(&Record) -> Option<u64>) -> u64 {
+        let log = self.log();
+        log.records[..kept(&log, now)].iter().rev().find_map(read).unwrap_or(0)
+    }
+
     pub fn synced_index(&self, now: u64) -> u64 {
-        let log = self.log();
-        let kept = kept(&log, now);
-        let newest = |record: &Record| match record {
-            Record::Entry(entry) => Some(entry.index),
-            Record::Installed(index, _) => Some(*index),
+        self.newest_synced(now, |record| match record {
+            Record::Entry(Entry { index, .. }) | Record::Installed(index, _) => Some(*index),
             Record::State(_) => None,
-        };
-        log.records[..kept].iter().rev().find_map(newest).unwrap_or(0)
+        })
     }
 
-    /// The commit index that is on disk for good at a moment.
     pub fn synced_commit(&self, now: u64) -> u64 {
-        let log = self.log();
-        let commit = |record: &Record| match record {
-            Record::State(state) => Some(state.commit),
-            Record::Entry(_) | Record::Installed(..) => None,
-        };
-        log.records[..kept(&log, now)].iter().rev().find_map(commit).unwrap_or(0)
+        self.newest_synced(
+            now,
+            |it| if let Record::State(it) = it { Some(it.commit) } else { None },
+        )
     }
 
     /// The machine loses power: what is not synced is kept up to some record.
@@ -232,14 +232,6 @@ impl Disk {
     pub fn database(&self, index: u64) -> State {
         self.log().received[&index].clone()
     }
-
-    /// Writes down a leader's snapshot, synced from the moment `done` on.
-    pub fn install(&self, index: u64, term: u64, done: u64) {
-        let mut log = self.log();
-        log.take(Record::Installed(index, term));
-        let count = log.records.len();
-        log.synced.push((done, count));
-    }
 }
 
 fn kept(log: &Log, now: u64) -> usize {
@@ -269,7 +261,7 @@ pub struct Engine {
 
 impl Engine {
     fn batches(&self) -> MutexGuard<'_, Vec<Batch>> {
-        self.batches.lock().unwrap_or_else(PoisonError::into_inner)
+        self.batches.lock().unwrap()
     }
 
     /// As if nothing had ever been flushed.
@@ -286,7 +278,7 @@ impl Engine {
         let left = Engine { imported: self.imported, flushed: flushed.into(), ..Engine::default() };
         batches[..batches.len() - lost].iter().for_each(|batch| left.submit(batch.clone()));
         // A saved index counts once the rows before its end are there for good.
-        let ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
+        let ends = self.ends.lock().unwrap();
         let whole = ends.iter().filter(|end| **end <= batches.len() - lost).count();
         for Part { label, mut pieces, .. } in self.parts().into_iter().take(whole) {
             let mut next = || match pieces.next() {
@@ -298,16 +290,21 @@ impl Engine {
         left
     }
 
-    /// All rows as they are, but those of a bucket.
-    pub fn copy(&self, without: Option<Bucket>) -> Engine {
-        let mut ops = Vec::new();
-        for (_, bucket) in BUCKETS.into_iter().filter(|(_, bucket)| Some(*bucket) != without) {
+    fn all_rows(&self) -> Vec<Op> {
+        let mut rows = Vec::new();
+        for (_, bucket) in BUCKETS {
             let mut visit = |key: &[u8], value: &Bytes| {
-                ops.push((bucket, Bytes::copy_from_slice(key), Some(value.clone())));
+                rows.push((bucket, Bytes::copy_from_slice(key), Some(value.clone())));
                 ControlFlow::Continue(())
             };
             self.scan(bucket, &[], None, &mut visit).expect("rows in memory can be read");
         }
+        rows
+    }
+
+    /// All rows as they are, but those of a bucket.
+    pub fn copy(&self, without: Option<Bucket>) -> Engine {
+        let ops = self.all_rows().into_iter().filter(|row| Some(row.0) != without).collect();
         let (consistent_index, term) = self.position();
         let size_bytes = self.size_bytes();
         let copy = Engine { imported: 1, ..Engine::default() };
@@ -317,17 +314,10 @@ impl Engine {
 
     /// A hash of every row.
     pub fn hash(&self) -> u32 {
-        let mut hash = 0;
-        for (_, bucket) in BUCKETS {
-            let mut visit = |key: &[u8], value: &Bytes| {
-                hash = crc32c::crc32c_append(hash, &[bucket as u8]);
-                hash = crc32c::crc32c_append(hash, key);
-                hash = crc32c::crc32c_append(hash, value);
-                ControlFlow::Continue(())
-            };
-            self.scan(bucket, &[], None, &mut visit).expect("rows in memory can be read");
-        }
-        hash
+        self.all_rows().into_iter().fold(0, |hash, (bucket, key, value)| {
+            let parts = [&[bucket as u8][..], &key, &value.unwrap_or_default()];
+            parts.into_iter().fold(hash, crc32c::crc32c_append)
+        })
     }
 }
 
@@ -368,7 +358,7 @@ impl Backend for Engine {
         next: &mut dyn FnMut() -> Piece,
     ) -> Result<u64, BackendError> {
         let bytes = self.rows.keep_part(is_first, next)?;
-        let mut ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ends = self.ends.lock().unwrap();
         if is_first && bytes > 0 {
             ends.clear();
         }

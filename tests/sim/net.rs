@@ -49,45 +49,20 @@ impl Net {
         self.loss = [0, 0, 50, 10, 3][chance.below(5) as usize];
         self.doubles = [0, 20, 5][chance.below(3) as usize];
         self.slow = chance.one_in(3);
-        self.cut.clear();
-        match chance.below(4) {
+        let links = ids.iter().flat_map(|from| ids.iter().map(|to| (*from, *to)));
+        self.cut = match chance.below(4) {
             0 => {
                 // One member hears nothing, or is not heard, or both.
-                let alone = ids[chance.below(ids.len() as u64) as usize];
-                let (hears, heard) =
-                    [(false, true), (true, false), (false, false)][chance.below(3) as usize];
-                for &other in ids {
-                    if !hears {
-                        self.cut.insert((other, alone));
-                    }
-                    if !heard {
-                        self.cut.insert((alone, other));
-                    }
-                }
+                let (alone, how) = (ids[chance.below(ids.len() as u64) as usize], chance.below(3));
+                links.filter(|it| it.1 == alone && how != 1 || it.0 == alone && how != 0).collect()
             }
             1 => {
-                // Two sides.
-                let side: Vec<bool> = ids.iter().map(|_| chance.one_in(2)).collect();
-                for (a, at_a) in ids.iter().zip(&side) {
-                    for (b, at_b) in ids.iter().zip(&side) {
-                        if at_a != at_b {
-                            self.cut.insert((*a, *b));
-                        }
-                    }
-                }
+                let side = BTreeSet::from_iter(ids.iter().filter(|_| chance.one_in(2)));
+                links.filter(|(from, to)| side.contains(from) != side.contains(to)).collect()
             }
-            2 => {
-                // Some links, one way.
-                for &a in ids {
-                    for &b in ids {
-                        if chance.one_in(4) {
-                            self.cut.insert((a, b));
-                        }
-                    }
-                }
-            }
-            _ => {}
-        }
+            2 => links.filter(|_| chance.one_in(4)).collect(),
+            _ => BTreeSet::new(),
+        };
     }
 
     /// Everything is well again.

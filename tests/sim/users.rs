@@ -15,6 +15,13 @@ const RANGES: [(&str, &str); 5] =
     [("k0", "k4"), ("k1", "k9"), ("k2", "k6"), ("k4", ""), ("k5", "\0")];
 const KINDS: [Type; 3] = [Type::Read, Type::Write, Type::Readwrite];
 
+/// The request that has this one field.
+macro_rules! request {
+    ($field:ident: $value:expr) => {
+        rpc::InternalRaftRequest { $field: Some($value), ..Default::default() }
+    };
+}
+
 /// Whose name a client gives. The first one is root.
 pub fn name(client: u64) -> String {
     if client == 0 { ROOT.to_owned() } else { user(client % USERS) }
@@ -48,10 +55,7 @@ impl Admin {
 
     /// The next request: of the beginning in its order, or anything.
     pub fn next(&self, chance: &mut TestRng) -> rpc::InternalRaftRequest {
-        match beginning().into_iter().nth(self.done) {
-            Some(request) => request,
-            None => change(chance),
-        }
+        beginning().into_iter().nth(self.done).unwrap_or_else(|| change(chance))
     }
 }
 
@@ -59,17 +63,14 @@ fn beginning() -> Vec<rpc::InternalRaftRequest> {
     let mut all = vec![add_user(ROOT.to_owned()), grant_role(ROOT.to_owned(), ROOT.to_owned())];
     for number in 0..ROLES {
         let (key, range_end) = RANGES[number as usize];
-        all.push(add_role(role(number)));
+        all.push(request!(auth_role_add: rpc::AuthRoleAddRequest { name: role(number) }));
         all.push(grant(role(number), Type::Readwrite, key, range_end));
     }
     for number in 0..USERS {
         all.push(add_user(user(number)));
         all.push(grant_role(user(number), role(number % ROLES)));
     }
-    all.push(rpc::InternalRaftRequest {
-        auth_enable: Some(rpc::AuthEnableRequest {}),
-        ..Default::default()
-    });
+    all.push(request!(auth_enable: rpc::AuthEnableRequest {}));
     all
 }
 
@@ -77,48 +78,37 @@ fn change(chance: &mut TestRng) -> rpc::InternalRaftRequest {
     let (user, role) = (user(chance.below(USERS)), role(chance.below(ROLES)));
     let (key, range_end) = RANGES[chance.below(RANGES.len() as u64) as usize];
     let kind = KINDS[chance.below(KINDS.len() as u64) as usize];
-    let mut request = rpc::InternalRaftRequest::default();
     match chance.below(20) {
-        0..=5 => return grant(role, kind, key, range_end),
+        0..=5 => grant(role, kind, key, range_end),
         6..=9 => {
             let (key, range_end) = (key.into(), range_end.into());
             let revoke = rpc::AuthRoleRevokePermissionRequest { role, key, range_end };
-            request.auth_role_revoke_permission = Some(revoke);
+            request!(auth_role_revoke_permission: revoke)
         }
-        10..=12 => return grant_role(user, role),
+        10..=12 => grant_role(user, role),
         13 | 14 => {
-            let revoke = rpc::AuthUserRevokeRoleRequest { name: user, role };
-            request.auth_user_revoke_role = Some(revoke);
+            request!(auth_user_revoke_role: rpc::AuthUserRevokeRoleRequest { name: user, role })
         }
-        15 => request.auth_role_delete = Some(rpc::AuthRoleDeleteRequest { role }),
-        16 => return add_role(role),
-        17 => request.auth_user_delete = Some(rpc::AuthUserDeleteRequest { name: user }),
-        18 => return add_user(user),
-        _ if chance.one_in(4) => request.auth_disable = Some(rpc::AuthDisableRequest {}),
-        _ => request.auth_enable = Some(rpc::AuthEnableRequest {}),
+        15 => request!(auth_role_delete: rpc::AuthRoleDeleteRequest { role }),
+        16 => request!(auth_role_add: rpc::AuthRoleAddRequest { name: role }),
+        17 => request!(auth_user_delete: rpc::AuthUserDeleteRequest { name: user }),
+        18 => add_user(user),
+        _ if chance.one_in(4) => request!(auth_disable: rpc::AuthDisableRequest {}),
+        _ => request!(auth_enable: rpc::AuthEnableRequest {}),
     }
-    request
 }
 
 fn add_user(name: String) -> rpc::InternalRaftRequest {
     let options = Some(UserAddOptions { no_password: true });
-    let add = rpc::AuthUserAddRequest { name, options, ..Default::default() };
-    rpc::InternalRaftRequest { auth_user_add: Some(add), ..Default::default() }
-}
-
-fn add_role(name: String) -> rpc::InternalRaftRequest {
-    let add = rpc::AuthRoleAddRequest { name };
-    rpc::InternalRaftRequest { auth_role_add: Some(add), ..Default::default() }
+    request!(auth_user_add: rpc::AuthUserAddRequest { name, options, ..Default::default() })
 }
 
 fn grant_role(user: String, role: String) -> rpc::InternalRaftRequest {
-    let grant = rpc::AuthUserGrantRoleRequest { user, role };
-    rpc::InternalRaftRequest { auth_user_grant_role: Some(grant), ..Default::default() }
+    request!(auth_user_grant_role: rpc::AuthUserGrantRoleRequest { user, role })
 }
 
 fn grant(name: String, kind: Type, key: &str, range_end: &str) -> rpc::InternalRaftRequest {
     let (key, range_end) = (key.to_owned().into(), range_end.to_owned().into());
     let perm = Some(Permission { perm_type: kind as i32, key, range_end });
-    let grant = rpc::AuthRoleGrantPermissionRequest { name, perm };
-    rpc::InternalRaftRequest { auth_role_grant_permission: Some(grant), ..Default::default() }
+    request!(auth_role_grant_permission: rpc::AuthRoleGrantPermissionRequest { name, perm })
 }

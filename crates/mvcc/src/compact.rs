@@ -23,12 +23,12 @@ pub enum CompactProgress {
     Void,
 }
 
-/// Histories that a compaction has cut off. A key's may be long, so that whoever has better things
-/// to do lets another thread drop them.
+/// Versions that a compaction has removed from the index. A key may have many, so the writer leaves
+/// it to another thread to drop them.
 #[derive(Default)]
-pub struct CutOff(pub(crate) Vec<Arc<Older>>);
+pub struct RemovedVersions(pub(crate) Vec<Arc<Older>>);
 
-impl CutOff {
+impl RemovedVersions {
     /// Whether there is nothing to drop.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -77,33 +77,33 @@ pub(crate) struct Step {
     pub(crate) hash: Option<KvHash>,
 }
 
-/// The look at the next rows of a compaction: for any thread, and to be handed back to the writer
-/// (`compacted`). It reads the engine, which now and then makes its readers wait for its disk.
-pub struct Look {
+/// A scan of a compaction's next rows. It may wait for the disk, so any thread can run it; the
+/// writer takes its result in `compacted`.
+pub struct CompactionScan {
     pub(crate) job: Job,
     pub(crate) shared: Arc<Contents>,
     pub(crate) limit: usize,
 }
 
-/// What a [`Look`] found.
-pub struct Looked {
+/// What a [`CompactionScan`] found.
+pub struct ScanResult {
     pub(crate) job: Job,
     pub(crate) shared: Arc<Contents>,
     pub(crate) step: Result<Step, BackendError>,
 }
 
-impl Looked {
+impl ScanResult {
     /// The revision that is compacted.
     pub fn revision(&self) -> i64 {
         self.job.revision
     }
 }
 
-impl Look {
+impl CompactionScan {
     /// Reads up to the limit of rows.
-    pub fn run(mut self) -> Looked {
+    pub fn run(mut self) -> ScanResult {
         let step = self.job.step(&self.shared, self.limit);
-        Looked { job: self.job, shared: self.shared, step }
+        ScanResult { job: self.job, shared: self.shared, step }
     }
 }
 

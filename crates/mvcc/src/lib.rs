@@ -41,9 +41,11 @@ pub mod watch;
 
 pub use chunks::{Chunk, Chunks};
 pub use compact::{
-    CompactProgress, CutOff, FINISHED as FINISHED_COMPACTION, Look, Looked,
-    SCHEDULED as SCHEDULED_COMPACTION, compacted_revision,
+    CompactProgress, CompactionScan, FINISHED as FINISHED_COMPACTION, RemovedVersions,
+    SCHEDULED as SCHEDULED_COMPACTION, ScanResult, compacted_revision,
 };
+#[doc(hidden)]
+pub use compact::{CompactionScan as Look, RemovedVersions as CutOff, ScanResult as Looked};
 pub use estimate::{ROW_OVERHEAD_BYTES, RangeDelivery, ReadCost};
 pub use hash::BUCKETS;
 pub use index_checkpoint::Due;

@@ -2,7 +2,7 @@
 
 use crate::backend::{Backend, BackendError, Bucket};
 use crate::cache::RowCache;
-use crate::compact::{self, CutOff, Job};
+use crate::compact::{self, Job, RemovedVersions};
 use crate::contents::Contents;
 use crate::counts::Counts;
 use crate::index::{Head, Index, Keys};
@@ -54,7 +54,7 @@ impl Store {
             undo: Vec::new(),
             jobs: VecDeque::new(),
             looking: None,
-            cut_off: CutOff::default(),
+            cut_off: RemovedVersions::default(),
             finished,
             cost: KeyCost::new(compacted),
             tally: Cell::default(),

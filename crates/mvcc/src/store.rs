@@ -1,7 +1,7 @@
 //! The writer's side of the store: one transaction at a time, taken back or committed as a whole.
 
 use crate::backend::{BackendError, Bucket, Op};
-use crate::compact::{self, CompactProgress, CutOff, Job, Look, Looked};
+use crate::compact::{self, CompactProgress, CompactionScan, Job, RemovedVersions, ScanResult};
 use crate::contents::{Contents, Slot};
 use crate::counts::Tally;
 use crate::fetch::changed;
@@ -70,7 +70,7 @@ pub struct Store {
     /// Revision of the job that a look has taken along.
     pub(super) looking: Option<i64>,
     /// What the last compaction step has cut off.
-    pub(super) cut_off: CutOff,
+    pub(super) cut_off: RemovedVersions,
     pub(super) finished: i64,
     pub(super) cost: KeyCost,
     /// Operations of the open transaction.
@@ -310,20 +310,20 @@ impl Store {
 
     /// The next look at rows, up to `limit`, of the oldest scheduled compaction. None while one is
     /// on its way, and when nothing is scheduled.
-    pub fn compaction_look(&mut self, limit: usize) -> Option<Look> {
+    pub fn compaction_look(&mut self, limit: usize) -> Option<CompactionScan> {
         if self.looking.is_some() {
             return None;
         }
         let job = self.jobs.pop_front()?;
         self.looking = Some(job.revision);
         self.shared.purged.fetch_max(job.revision, Ordering::SeqCst);
-        Some(Look { job, shared: Arc::clone(&self.shared), limit })
+        Some(CompactionScan { job, shared: Arc::clone(&self.shared), limit })
     }
 
     /// Takes out what a look has found. The ops must be submitted before the next look.
     pub fn compacted(
         &mut self,
-        looked: Looked,
+        looked: ScanResult,
     ) -> Result<(Vec<Op>, CompactProgress), BackendError> {
         if !Arc::ptr_eq(&looked.shared, &self.shared) {
             return Ok((Vec::new(), CompactProgress::Void));
@@ -362,7 +362,7 @@ impl Store {
     }
 
     /// What the last step has cut off; the next one drops it otherwise.
-    pub fn take_cut_off(&mut self) -> CutOff {
+    pub fn take_cut_off(&mut self) -> RemovedVersions {
         std::mem::take(&mut self.cut_off)
     }
 

@@ -4,7 +4,7 @@
 #![allow(deprecated)]
 
 use crate::driver::{Change, Driver, NodeStatus};
-use crate::effect::{RaftEffect, StoreWork};
+use crate::effect::{RaftEffect, StoreWork, WalWrite};
 use crate::log::Archive;
 use crate::node::RaftNode;
 use crate::ready::ReadyOutput;
@@ -81,7 +81,7 @@ fn run<W, R, O: World>(
             RaftEffect::Send(messages) => world.send(messages),
             RaftEffect::PersistSnapshot(snapshot) => world.save_snapshot(&snapshot)?,
             RaftEffect::Sync => world.sync()?,
-            RaftEffect::Append { ready, hard_state, entries } => {
+            RaftEffect::Append(WalWrite { ready, hard_state, entries }) => {
                 if world.save(ready, hard_state.as_ref(), &entries)? {
                     saved(ready, world);
                 }
@@ -189,7 +189,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
 mod tests {
     use super::*;
     use crate::driver::tests::{led, node};
-    use crate::node::{Cancellation, Proposal};
+    use crate::node::{Proposal, tests::wrap};
 
     /// Notes each call. Writes are durable at once unless it is slow.
     #[derive(Default)]
@@ -229,11 +229,6 @@ mod tests {
         }
     }
 
-    fn wrap<A: Archive>(driver: Driver<A>) -> RaftNode<A, u64, char> {
-        let never = Cancellation { proposer: |_| false, reader: |_| false };
-        RaftNode::new(driver, never, Instant::now())
-    }
-
     #[test]
     fn driver_acknowledges_only_what_was_saved() {
         let (mut follower, mut world) = (led(3).remove(1), Recorder::default());
@@ -254,7 +249,8 @@ mod tests {
 
     #[test]
     fn node_commits_reads_and_saves_its_commit_index() {
-        let (mut node, mut world, now) = (wrap(node(1, 1)), Recorder::default(), Instant::now());
+        let (mut node, mut world, now) =
+            (wrap(node(1, 1), Instant::now()), Recorder::default(), Instant::now());
         node.begin();
         assert!(node.propose(Proposal { id: 5, data: "x".into(), waiter: Some(5) }, 1).is_ok());
         node.read_index('r').unwrap();
@@ -272,7 +268,7 @@ mod tests {
 
     #[test]
     fn node_stands_by_and_resumes() {
-        let mut node = wrap(led(3).remove(1));
+        let mut node = wrap(led(3).remove(1), Instant::now());
         node.stand_by(&[]);
         let deeds = node.take_changes([], 0).unwrap();
         assert!(matches!(deeds[..], [Deed::Stands(_)]) && node.standing().leader == MemberId(0));

@@ -175,33 +175,19 @@ impl<A: Archive> Driver<A> {
     /// Proposes all payloads as one message, so that one append carries them.
     pub fn propose(&mut self, payloads: Vec<Bytes>) -> Result<(), Dropped> {
         assert!(!payloads.is_empty());
-        let entries = payloads
-            .into_iter()
-            .map(|data| Entry { data, ..Entry::default() })
-            .collect::<Vec<Entry>>();
-        let message = Message {
-            msg_type: MessageType::MsgPropose as i32,
-            from: self.member.0,
-            entries,
-            ..Message::default()
-        };
-        self.raw.step(message).map_err(|_| Dropped)
+        let entry = |data| Entry { data, ..Entry::default() };
+        self.propose_entries(payloads.into_iter().map(entry).collect())
     }
 
     /// Proposes a conf change, in a message of its own.
     pub fn propose_change(&mut self, change: &ConfChange) -> Result<(), Dropped> {
-        let entry = Entry {
-            entry_type: EntryType::EntryConfChange as i32,
-            data: change.encode_to_vec().into(),
-            ..Entry::default()
-        };
-        let message = Message {
-            msg_type: MessageType::MsgPropose as i32,
-            from: self.member.0,
-            entries: vec![entry],
-            ..Message::default()
-        };
-        self.raw.step(message).map_err(|_| Dropped)
+        let (entry_type, data) = (EntryType::EntryConfChange as i32, change.encode_to_vec().into());
+        self.propose_entries(vec![Entry { entry_type, data, ..Entry::default() }])
+    }
+
+    fn propose_entries(&mut self, entries: Vec<Entry>) -> Result<(), Dropped> {
+        let (msg_type, from) = (MessageType::MsgPropose as i32, self.member.0);
+        self.raw.step(Message { msg_type, from, entries, ..Message::default() }).or(Err(Dropped))
     }
 
     /// Whether a conf change would not be dropped: as [`Driver::takes_proposals`], and a leader has

@@ -10,8 +10,8 @@ pub enum RaftEffect<W, R> {
     PublishStatus(NodeStatus),
     /// Send these messages to peers. They may be lost.
     Send(Vec<Message>),
-    /// Append to the WAL, and call `on_persisted` with `ready` once that is fsynced.
-    Append { ready: u64, hard_state: Option<HardState>, entries: Vec<Entry> },
+    /// Append to the WAL, and call `on_persisted` once that is fsynced.
+    Append(WalWrite),
     /// Durably record the leader's snapshot. It replaces the log once a hard state commits it.
     PersistSnapshot(Box<Snapshot>),
     /// Wait until everything that was appended is fsynced.
@@ -26,6 +26,14 @@ pub enum RaftEffect<W, R> {
     FailReads(Vec<R>),
     /// Fail these proposals, which Raft has dropped.
     FailProposals(Vec<W>),
+}
+
+/// The records of the Ready with the number `ready`.
+#[derive(Default)]
+pub struct WalWrite {
+    pub ready: u64,
+    pub hard_state: Option<HardState>,
+    pub entries: Vec<Entry>,
 }
 
 /// What the store must do, in the order of the log.

@@ -70,13 +70,13 @@ pub struct RaftNode<A: Archive, W, R> {
     reads: Reads<R>,
     leader_only: LeaderOnly,
     /// Index of the newest snapshot that came from a leader.
-    installed: u64,
+    installed_index: u64,
     /// Messages that still need a snapshot from the store.
     snapshot_messages: Vec<Message>,
     snapshot_transfers: Sending,
     last_write: Instant,
     /// In which term, and when, this member last gave up leading because of its disk.
-    handed_over: Option<(u64, Instant)>,
+    last_transfer: Option<(u64, Instant)>,
     election_timeout: Duration,
     /// As last set from outside. [`RaftNode::role`] adds what the node itself knows.
     pub(crate) lifecycle: Lifecycle,
@@ -84,7 +84,7 @@ pub struct RaftNode<A: Archive, W, R> {
     /// Leadership transfers that were begun because the role forbids leading.
     transfers: usize,
     /// Since when the others have been ahead of this member's disk, without a break.
-    outrun_since: Option<Instant>,
+    lagging_since: Option<Instant>,
     is_stalled: bool,
     log_loss: Option<LogLoss>,
     backlog: ApplyBacklog,
@@ -104,16 +104,16 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
             proposed_waiters: Vec::new(),
             reads: Reads::default(),
             leader_only: LeaderOnly::default(),
-            installed: 0,
+            installed_index: 0,
             snapshot_messages: Vec::new(),
             snapshot_transfers: Sending::default(),
             last_write: now,
-            handed_over: None,
+            last_transfer: None,
             election_timeout: ELECTION_TIMEOUT_DEFAULT,
             lifecycle: Lifecycle::default(),
             departure: Departure::None,
             transfers: 0,
-            outrun_since: None,
+            lagging_since: None,
             is_stalled: false,
             log_loss: None,
             backlog: ApplyBacklog::new(apply_backlog::BACKLOG_BYTES_MAX),
@@ -255,15 +255,14 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         }
         self.request_read_indexes(now, unique_id);
         let output = self.driver.process_ready(&mut effects);
-        if effects.iter().any(|effect| matches!(effect, RaftEffect::Append { .. })) {
+        if effects.iter().any(|effect| matches!(effect, RaftEffect::Append(_))) {
             self.last_write = now;
         }
         self.hold_snapshot_messages(&mut effects);
         for message in std::mem::take(&mut self.snapshot_messages) {
-            if self.snapshot_transfers.begin() {
-                effects.push(RaftEffect::ToStore(StoreWork::Send(Box::new(message))));
-            } else {
-                self.driver.report_snapshot(MemberId(message.to), false);
+            match self.snapshot_transfers.begin() {
+                true => effects.push(RaftEffect::ToStore(StoreWork::Send(Box::new(message)))),
+                false => self.driver.report_snapshot(MemberId(message.to), false),
             }
         }
         // IMPORTANT: before the entries, so that the store knows that this member leads when it
@@ -279,7 +278,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         let ReadyOutput { snapshot, committed: entries, read_states } = output;
         if let Some(snapshot) = snapshot {
             // It includes the membership changes that the store has yet to report.
-            self.installed = snapshot.get_metadata().index;
+            self.installed_index = snapshot.get_metadata().index;
             self.changes.unapplied.clear();
             effects.push(RaftEffect::ToStore(StoreWork::Install(snapshot)));
         }
@@ -374,7 +373,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
 
     /// Whether a snapshot of this member at `index` is older than one that a leader has sent.
     pub fn is_overtaken(&self, index: u64) -> bool {
-        index <= self.installed
+        index <= self.installed_index
     }
 
     /// Whether the log must stay, because a peer gets a snapshot and needs the entries after it.
@@ -390,4 +389,4 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

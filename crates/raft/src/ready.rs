@@ -18,7 +18,7 @@
 //! This file does steps 2 to 4. [`RaftNode::ready`](crate::node::RaftNode::ready) adds 1 and 5.
 
 use crate::driver::Driver;
-use crate::effect::RaftEffect;
+use crate::effect::{RaftEffect, WalWrite};
 use crate::log::Archive;
 use crate::persist::PendingReady;
 use rusd_pb::raftpb::{Entry, HardState, Message, MessageType, Snapshot};
@@ -84,12 +84,12 @@ impl<A: Archive> Driver<A> {
             effects.push(RaftEffect::PersistSnapshot(Box::new(snapshot.clone())));
             // IMPORTANT: before the entries that follow the snapshot, which would leave a gap in
             // the log until it is committed. It commits none of them, since they are not there yet.
-            let commit = snapshot.get_metadata().index;
-            effects.push(self.append(NO_READY, HardState { commit, ..self.hard_state() }, None));
+            let state = HardState { commit: snapshot.get_metadata().index, ..self.hard_state() };
+            effects.push(RaftEffect::Append(self.write(NO_READY, state, None)));
         }
         if must_sync {
             // A new commit index comes along, but is not worth a write of its own.
-            effects.push(self.append(number, self.hard_state(), Some(entries)));
+            effects.push(RaftEffect::Append(self.write(number, self.hard_state(), Some(entries))));
         }
         let is_durable = !must_sync;
         self.pending.readys.push_back(PendingReady { number, term, messages: late, is_durable });
@@ -115,7 +115,7 @@ impl<A: Archive> Driver<A> {
     /// Writes the commit index. Raft may act on a membership change only after that is durable: a
     /// removed member may be gone by the next start, and with it the quorum of the old membership.
     pub fn persist_commit<W, R>(&mut self) -> RaftEffect<W, R> {
-        self.append(NO_READY, self.hard_state(), None)
+        RaftEffect::Append(self.write(NO_READY, self.hard_state(), None))
     }
 
     /// The same, unless a Ready has carried it. For a member that is idle, or stops.
@@ -124,15 +124,10 @@ impl<A: Archive> Driver<A> {
     }
 
     /// A write of a Ready's entries has the hard state only if that has changed.
-    fn append<W, R>(
-        &mut self,
-        ready: u64,
-        state: HardState,
-        entries: Option<Vec<Entry>>,
-    ) -> RaftEffect<W, R> {
+    fn write(&mut self, ready: u64, state: HardState, entries: Option<Vec<Entry>>) -> WalWrite {
         let is_new = std::mem::replace(&mut self.written_state, state) != state;
         let hard_state = (is_new || entries.is_none()).then_some(state);
-        RaftEffect::Append { ready, hard_state, entries: entries.unwrap_or_default() }
+        WalWrite { ready, hard_state, entries: entries.unwrap_or_default() }
     }
 
     /// The hard state that may be written now. Raft learns of a commit index together with its

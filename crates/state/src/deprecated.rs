@@ -8,13 +8,14 @@ use crate::consistency::digests::{DigestCheck, DigestResponse, Finding};
 use crate::lease;
 use crate::replica::{
     AppliedChange, AppliedEntry, ApplyError, CatchUp, EntryContent, Recovery, Replica,
-    ReplicatedState, StoreEffect, StoreLoss,
+    ReplicatedState, SnapshotState, StoreEffect, StoreLoss,
 };
 use rusd_base::error::Error;
 use rusd_base::ids::MemberId;
 use rusd_cluster::members::{Members, PeerChange, Rejected};
 use rusd_cluster::v2::{Image, Time};
 use rusd_mvcc::backend::BackendError;
+use rusd_mvcc::{CompactionScan, RemovedVersions};
 use rusd_pb::etcdserverpb::AlarmMember;
 use rusd_pb::raftpb::{Entry, Message};
 use rusd_raft::effect::StoreWork;
@@ -26,8 +27,8 @@ pub mod replica {
     pub use crate::consistency::history as history_check;
     pub use crate::deprecated::{Deed, Done};
     pub use crate::replica::{
-        AppliedChange, CatchUp, Changed, EntryContent, Gap, OTHER_HISTORY, Point, Recovery,
-        Replica, ReplicatedState as Agreed,
+        AppliedChange, CatchUp, Changed, EntryContent, Gap, OTHER_HISTORY, Recovery, Replica,
+        ReplicatedState as Agreed, SnapshotState as Point,
     };
 
     pub mod consistency_check {
@@ -155,6 +156,11 @@ impl<W> Replica<W> {
     }
 
     #[deprecated]
+    pub fn point(&mut self) -> SnapshotState {
+        self.snapshot_state()
+    }
+
+    #[deprecated]
     pub fn agreement(&self) -> &DigestCheck {
         self.digest_check()
     }
@@ -172,6 +178,29 @@ impl<W> Replica<W> {
     #[deprecated]
     pub fn hear(&mut self, from: MemberId, response: &DigestResponse) -> Vec<Finding> {
         self.compare_digests(from, response)
+    }
+}
+
+#[doc(hidden)]
+impl Machine {
+    #[deprecated]
+    pub fn flaw(&self) -> Option<BackendError> {
+        self.bad_page()
+    }
+
+    #[deprecated]
+    pub fn mend_members(&mut self, members: &Members) -> Result<usize, BackendError> {
+        self.write_member_rows(members)
+    }
+
+    #[deprecated]
+    pub fn compaction_look(&mut self, limit: usize) -> Option<CompactionScan> {
+        self.next_scan(limit)
+    }
+
+    #[deprecated]
+    pub fn take_cut_off(&mut self) -> RemovedVersions {
+        self.take_removed()
     }
 }
 

@@ -20,6 +20,8 @@ type Result struct {
 	Stats
 	CPUSeconds, WrittenBytes, ContextSwitches float64
 	PeakRSSBytes                              int64
+	// PeakAnonymousBytes is the highest sum over the members, of one sample a second.
+	PeakAnonymousBytes int64
 	// DeviceBytes is from DeviceWrittenBytes, and zero without a block device. WrittenBytes is from /proc/PID/io.
 	DeviceBytes float64
 	// GeneratorCPUSeconds is the CPU time of this process.
@@ -54,6 +56,11 @@ func Measure(members []*harness.Node, config Config, duration time.Duration, onS
 	r.Stats = load.Run(duration, func(running context.Context) {
 		for sleep(running, time.Second) {
 			switches.Poll()
+			var anonymous int64
+			for _, m := range members {
+				anonymous += m.AnonymousRSS()
+			}
+			r.PeakAnonymousBytes = max(r.PeakAnonymousBytes, anonymous)
 		}
 	})
 	r.GeneratorCPUSeconds += harness.OwnCPU()

@@ -17,7 +17,7 @@ use crate::actors::shutdown::{ShutdownHandle, ShutdownReason};
 use crate::actors::store::messages::ToStore;
 use actix::Recipient;
 use rusd_base::clock::Clock;
-use rusd_state::replica::Point;
+use rusd_state::replica::SnapshotState;
 use rusd_storage::checkpointer::{Host, HostStatus, Inbox, Request, Store, WaitingClient, Worker};
 use rusd_storage::wal::Released;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ impl CheckpointerHandle {
     }
 
     /// Requests a snapshot of this state; if `hurry`, whatever its checkpoint costs.
-    pub fn snap(&self, snap: Point, hurry: bool) {
+    pub fn snap(&self, snap: SnapshotState, hurry: bool) {
         self.0.send(Request::Snapshot { point: snap, is_urgent: hurry });
     }
 
@@ -108,7 +108,7 @@ impl Host for ActorHost {
         self.state.publish_checkpointed(log_bytes);
     }
 
-    fn snapshot_saved(&self, Point { index, term, conf_state, .. }: Point) {
+    fn snapshot_saved(&self, SnapshotState { index, term, conf_state, .. }: SnapshotState) {
         self.raft.send(ToRaft::SnapSaved { index, term, conf_state });
     }
 

@@ -5,7 +5,7 @@ use crate::actors::store::messages::ToStore;
 use actix::Recipient;
 use rusd_base::limits::LOG_BYTES_PER_SNAPSHOT_MAX;
 use rusd_base::release;
-use rusd_state::replica::Point;
+use rusd_state::replica::SnapshotState;
 use std::time::{Duration, Instant};
 
 /// So long after an entry of the v2 store was applied a snapshot is wanted. etcd 3.6 ends at a
@@ -26,13 +26,13 @@ pub struct Trigger {
     /// When the first entry of the v2 store behind it was applied.
     v2_since: Option<Instant>,
     /// One is wanted at once.
-    insisted: bool,
+    is_forced: bool,
 }
 
 impl Trigger {
     /// After a start from the snapshot at `index`.
     pub fn new(handle: CheckpointerHandle, count: u64, index: u64) -> Trigger {
-        Trigger { handle, count, index, log_bytes: 0, v2_since: None, insisted: false }
+        Trigger { handle, count, index, log_bytes: 0, v2_since: None, is_forced: false }
     }
 
     /// Applied entries after which one is wanted.
@@ -48,13 +48,12 @@ impl Trigger {
     /// An entry of the v2 store was applied.
     pub fn note_v2(&mut self, now: Instant) {
         self.v2_since.get_or_insert(now);
-        self.insisted |= !release::minor().has_v2;
+        self.is_forced |= !release::minor().has_v2;
     }
 
-    /// One is wanted of what is applied, whatever it costs: a member of the version before is to
-    /// go on from there.
-    pub fn insist(&mut self) {
-        self.insisted = true;
+    /// Makes a snapshot of what is applied due at once, whatever its checkpoint costs.
+    pub fn force(&mut self) {
+        self.is_forced = true;
     }
 
     /// Whether one is due after so many entries, or so much log, however few entries it holds, or
@@ -62,7 +61,7 @@ impl Trigger {
     pub fn is_due(&self, applied: u64, log_bytes: u64, now: Instant) -> bool {
         let many = applied.saturating_sub(self.index) > self.count;
         let has_v2 = self.v2_since.is_some_and(|since| now - since >= V2_ENTRY_AGE_MAX);
-        let wanted = self.insisted || has_v2 || self.is_long(log_bytes);
+        let wanted = self.is_forced || has_v2 || self.is_long(log_bytes);
         let due = many || (applied > self.index && wanted);
         due && !self.handle.is_snapping()
     }
@@ -81,8 +80,8 @@ impl Trigger {
         (self.index, self.log_bytes, self.v2_since) = (index, log_bytes, None);
     }
 
-    pub fn snap(&mut self, snap: Point, log_bytes: u64) {
-        let hurry = self.is_long(log_bytes) || std::mem::take(&mut self.insisted);
+    pub fn snap(&mut self, snap: SnapshotState, log_bytes: u64) {
+        let hurry = self.is_long(log_bytes) || std::mem::take(&mut self.is_forced);
         (self.index, self.log_bytes, self.v2_since) = (snap.index, log_bytes, None);
         self.handle.snap(snap, hurry);
     }
@@ -107,7 +106,7 @@ mod tests {
         for index in 104..=111 {
             assert!(trigger.is_due(200, long, now), "{index}");
             let (conf_state, tree) = (conf_state.clone(), tree.clone());
-            trigger.snap(Point { index, term: 2, conf_state, tree }, long);
+            trigger.snap(SnapshotState { index, term: 2, conf_state, tree }, long);
         }
         assert!(!trigger.is_due(200, long, now), "enough are on their way");
         handle.recorded(104, Vec::new());
@@ -126,9 +125,9 @@ mod tests {
         trigger.note_v2(later);
         assert!(!trigger.is_due(101, 0, begun) && trigger.is_due(101, 0, later));
         let (conf_state, tree) = (ConfState::default(), Store::new().image());
-        trigger.snap(Point { index: 102, term: 2, conf_state, tree }, 0);
+        trigger.snap(SnapshotState { index: 102, term: 2, conf_state, tree }, 0);
         assert!(!trigger.is_due(103, 0, later + V2_ENTRY_AGE_MAX));
-        trigger.insist();
+        trigger.force();
         assert!(trigger.is_due(103, 0, later) && !trigger.is_due(102, 0, later));
     }
 }

@@ -2,7 +2,8 @@
 
 use super::messages::{ReadWaiter, Waiter, WalSynced};
 use rusd_cluster::members::{Member, PeerChange};
-use rusd_pb::raftpb::{ConfState, Entry, HardState, Message, Snapshot};
+use rusd_pb::raftpb::{ConfState, Entry, Message, Snapshot};
+use rusd_raft::effect::WalWrite;
 use rusd_raft::log::Archive;
 use rusd_raft::node::{Acknowledged, RaftNode};
 use std::time::Instant;
@@ -14,12 +15,7 @@ pub type Raft<L> = RaftNode<L, Waiter, ReadWaiter>;
 pub trait RaftIo<L: Archive> {
     fn send(&mut self, messages: Vec<Message>);
     /// Returns whether the write is durable already. If not, [`WalSynced::Ready`] follows.
-    fn append(
-        &mut self,
-        ready: u64,
-        hard_state: Option<HardState>,
-        entries: Vec<Entry>,
-    ) -> Result<bool, String>;
+    fn append(&mut self, write: WalWrite) -> Result<bool, String>;
     /// Returns once the leader's snapshot is durable.
     fn persist_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), String>;
     /// Returns once all writes are durable.

@@ -12,7 +12,8 @@ use crate::actors::rt;
 use parking_lot::{Condvar, Mutex};
 use rusd_base::clock::Clock;
 use rusd_base::limits::LOG_UNSAVED_BYTES_MAX;
-use rusd_pb::raftpb::{ConfState, Entry, HardState};
+use rusd_pb::raftpb::{ConfState, Entry};
+use rusd_raft::effect::WalWrite;
 use rusd_storage::wal::{Spare, Wal, WalError};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -29,32 +30,29 @@ const PEER_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Work on the log that comes in its turn, when everything before it is on disk.
 type Run = Box<dyn FnOnce(&mut Wal) -> Result<(), WalError> + Send>;
 
-enum Job {
-    /// The records of the Ready with this number.
-    Save {
-        number: u64,
-        hard_state: Option<HardState>,
-        entries: Vec<Entry>,
-    },
-    /// The index, term and members of the member's own snapshot.
+/// Work for the WAL's thread. All that is queued together shares one fsync.
+pub(super) enum WalJob {
+    /// [`WalSynced::Ready`] follows.
+    Append(WalWrite),
+    /// The index, term and members of the member's own snapshot; [`WalSynced::Snapshot`] follows.
     Snapshot(u64, u64, ConfState),
     Run(Run),
     /// Goes back to RaftActor once everything before it is durable.
     Report(WalSynced),
 }
 
-impl Job {
+impl WalJob {
     fn bytes(&self) -> usize {
         match self {
-            Job::Save { entries, .. } => entries.iter().map(|entry| entry.data.len()).sum(),
-            Job::Snapshot(..) | Job::Run(_) | Job::Report(_) => 0,
+            WalJob::Append(write) => write.entries.iter().map(|entry| entry.data.len()).sum(),
+            WalJob::Snapshot(..) | WalJob::Run(_) | WalJob::Report(_) => 0,
         }
     }
 }
 
 #[derive(Default)]
 struct Queue {
-    jobs: VecDeque<Job>,
+    jobs: VecDeque<WalJob>,
     bytes: usize,
     /// When the current write began.
     busy_since: Option<Instant>,
@@ -96,53 +94,30 @@ impl LogWriter {
     pub(super) fn start(&mut self, raft: Mailbox<WalSynced>) {
         let (writer, clock) = (self.writer.clone(), self.clock.clone());
         let builder = std::thread::Builder::new().name("wal-writer".into());
-        let thread = builder.spawn(move || {
-            rt::or_abort("WAL writer", || writer.run(&raft, &*clock));
-        });
-        match thread {
-            Ok(thread) => self.thread = Some(thread),
-            Err(error) => rt::fatal(&format!("failed to start the WAL's thread: {error}")),
-        }
+        let thread =
+            builder.spawn(move || rt::or_abort("WAL writer", || writer.run(&raft, &*clock)));
+        let failed = |error| rt::fatal(&format!("failed to start the WAL's thread: {error}"));
+        self.thread = Some(thread.unwrap_or_else(failed));
     }
 
-    /// Saves on this thread, unless something is on its way to the disk. Whether it did.
-    pub(super) fn save_here(
-        &self,
-        hard_state: Option<&HardState>,
-        entries: &[Entry],
-    ) -> Result<bool, WalError> {
+    /// Appends and fsyncs on this thread, unless the WAL's thread has work. Returns whether it did.
+    pub(super) fn write_inline(&self, write: &WalWrite) -> Result<bool, WalError> {
         // Nobody else hands over work, so that nothing can come in between.
         if self.busy_since().is_some() {
             return Ok(false);
         }
         let mut wal = self.writer.wal.lock();
-        wal.save(hard_state, entries, true)?;
+        wal.save(write.hard_state.as_ref(), &write.entries, true)?;
         self.writer.state.publish_synced(wal.commit_durable(), wal.written_bytes());
         Ok(true)
     }
 
-    /// Hands over what is to be saved; `WalSynced::Ready` follows. Waits while too much is on its
-    /// way.
-    pub(super) fn save(&self, number: u64, hard_state: Option<HardState>, entries: Vec<Entry>) {
-        self.push(Job::Save { number, hard_state, entries });
-    }
-
-    /// Hands over the record of a snapshot, which shares a sync with the entries around it.
-    /// [`WalSynced::Snapshot`] follows.
-    pub(super) fn record_snapshot(&self, index: u64, term: u64, conf_state: ConfState) {
-        self.push(Job::Snapshot(index, term, conf_state));
-    }
-
     /// Has something done to the log when everything before it is on disk.
     pub(super) fn run(&self, run: impl FnOnce(&mut Wal) -> Result<(), WalError> + Send + 'static) {
-        self.push(Job::Run(Box::new(run)));
+        self.push(WalJob::Run(Box::new(run)));
     }
 
-    /// Has `event` delivered once everything before it is durable.
-    pub(super) fn report(&self, event: WalSynced) {
-        self.push(Job::Report(event));
-    }
-
+    /// The same, and waits for it.
     pub(super) fn wait(&self, run: impl FnOnce(&mut Wal) -> Result<(), WalError> + Send + 'static) {
         let (done, wait) = sync_channel(1);
         self.run(move |wal| {
@@ -180,7 +155,8 @@ impl LogWriter {
         queue.busy_since.or_else(|| (!queue.jobs.is_empty()).then(|| self.clock.now()))
     }
 
-    fn push(&self, job: Job) {
+    /// Queues a job. Blocks while [`LOG_UNSAVED_BYTES_MAX`] are queued.
+    pub(super) fn push(&self, job: WalJob) {
         let mut queue = self.writer.queue.lock();
         while queue.bytes > LOG_UNSAVED_BYTES_MAX {
             self.writer.done.wait(&mut queue);
@@ -206,11 +182,10 @@ impl Drop for LogWriter {
 impl Writer {
     fn run(&self, raft: &Mailbox<WalSynced>, clock: &dyn Clock) {
         while let Some(jobs) = self.take(clock) {
-            let bytes: usize = jobs.iter().map(Job::bytes).sum();
+            let bytes: usize = jobs.iter().map(WalJob::bytes).sum();
+            let saved = work(&mut self.wal.lock(), jobs, &self.state, raft);
             let saved =
-                work(&mut self.wal.lock(), jobs, &self.state, raft).unwrap_or_else(|error| {
-                    rt::fatal(&format!("failed to write the WAL: {error}"));
-                });
+                saved.unwrap_or_else(|it| rt::fatal(&format!("failed to write the WAL: {it}")));
             {
                 let mut queue = self.queue.lock();
                 queue.bytes -= bytes;
@@ -224,7 +199,7 @@ impl Writer {
     }
 
     /// Waits for work and takes all there is.
-    fn take(&self, clock: &dyn Clock) -> Option<VecDeque<Job>> {
+    fn take(&self, clock: &dyn Clock) -> Option<VecDeque<WalJob>> {
         let mut queue = self.queue.lock();
         while queue.jobs.is_empty() {
             if queue.is_closed {
@@ -240,27 +215,27 @@ impl Writer {
 /// Runs the jobs with one fsync. Returns the newest Ready among them, or 0.
 fn work(
     wal: &mut Wal,
-    jobs: VecDeque<Job>,
+    jobs: VecDeque<WalJob>,
     state: &Publisher<PublishedWal>,
     raft: &Mailbox<WalSynced>,
 ) -> Result<u64, WalError> {
     let (mut saved, mut events) = (0, Vec::new());
     for job in jobs {
         match job {
-            Job::Save { number, hard_state, entries } => {
+            WalJob::Append(WalWrite { ready, hard_state, entries }) => {
                 wal.save(hard_state.as_ref(), &entries, false)?;
-                saved = saved.max(number);
+                saved = saved.max(ready);
             }
-            Job::Snapshot(index, term, conf_state) => {
+            WalJob::Snapshot(index, term, conf_state) => {
                 wal.append_snapshot(index, term, &conf_state)?;
                 events.push(WalSynced::Snapshot(index));
             }
-            Job::Run(run) => {
+            WalJob::Run(run) => {
                 wal.sync()?;
                 state.publish_synced(wal.commit_durable(), wal.written_bytes());
                 run(wal)?;
             }
-            Job::Report(event) => events.push(event),
+            WalJob::Report(event) => events.push(event),
         }
     }
     wal.sync()?;

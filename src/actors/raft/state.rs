@@ -16,9 +16,9 @@ use rusd_cluster::members::PeerChange;
 use rusd_obs::log::known;
 use rusd_obs::metrics::metrics;
 use rusd_raft::driver::{Driver, NodeStatus};
-use rusd_raft::effect::RaftEffect;
+use rusd_raft::effect::{RaftEffect, WalWrite};
 use rusd_raft::log::Archive;
-use rusd_raft::node::{Acknowledged, Cancellation, Proposal, RaftNode};
+use rusd_raft::node::{Acknowledged, Cancellation, RaftNode};
 use rusd_state::replica::AppliedChange;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -188,9 +188,8 @@ impl<L: Archive> RaftState<L> {
         while let Some(request) = self.links.requests.take() {
             match request {
                 RaftRequest::Propose(proposal) => {
-                    if let Err(Proposal { waiter, .. }) = self.raft.propose(proposal, applied) {
-                        fail(waiter, Error::TooManyRequests);
-                    }
+                    let rejected = self.raft.propose(proposal, applied).err();
+                    fail(rejected.and_then(|it| it.waiter), Error::TooManyRequests);
                 }
                 RaftRequest::ReadIndex(waiter) => {
                     fail(self.raft.read_index(waiter).err(), Error::TooManyRequests);
@@ -224,8 +223,8 @@ impl<L: Archive> RaftState<L> {
             match effect {
                 RaftEffect::PublishStatus(before) => self.publish_status(before),
                 RaftEffect::Send(messages) => io.send(messages),
-                RaftEffect::Append { ready, hard_state, entries } => {
-                    if io.append(ready, hard_state, entries)? {
+                RaftEffect::Append(write @ WalWrite { ready, .. }) => {
+                    if io.append(write)? {
                         self.on_persisted(ready, io)?;
                     }
                 }
@@ -335,9 +334,7 @@ impl<L: Archive> RaftState<L> {
             responses.extend(answer);
         }
         self.run_effects(effects, io)?;
-        for (waiter, result) in responses {
-            let _ = waiter.send(result);
-        }
+        responses.into_iter().for_each(|(waiter, result)| _ = waiter.send(result));
         Ok(())
     }
 
@@ -375,9 +372,7 @@ impl<L: Archive> RaftState<L> {
 }
 
 fn fail<T>(waiters: impl IntoIterator<Item = oneshot::Sender<Result<T, Error>>>, error: Error) {
-    for waiter in waiters {
-        let _ = waiter.send(Err(error));
-    }
+    waiters.into_iter().for_each(|waiter| _ = waiter.send(Err(error)));
 }
 
 /// The time that counts as that of a tick, if one is due: its scheduled time, so that delays do not

@@ -2,7 +2,7 @@
 
 use super::handle::RaftHandle;
 use super::io::{LogCompaction, Raft, RaftIo};
-use super::log_writer::LogWriter;
+use super::log_writer::{LogWriter, WalJob};
 use super::messages::WalSynced;
 use super::retention::{LogRetention, RetentionConfig};
 use crate::actors::checkpointer::CheckpointerHandle;
@@ -10,7 +10,8 @@ use crate::actors::mailbox::Mailbox;
 use crate::actors::node_state::{PublishedWal, Publisher};
 use rusd_base::failpoint;
 use rusd_cluster::members::{Member, PeerChange};
-use rusd_pb::raftpb::{ConfState, Entry, HardState, Message, Snapshot, SnapshotMetadata};
+use rusd_pb::raftpb::{ConfState, Entry, Message, Snapshot, SnapshotMetadata};
+use rusd_raft::effect::WalWrite;
 use rusd_raft::node::Acknowledged;
 use rusd_rafthttp::Transport;
 use rusd_storage::markers::LostEntryMarker;
@@ -79,19 +80,13 @@ impl RaftIo<WalReader> for WalIo {
         Ok(())
     }
 
-    fn append(
-        &mut self,
-        ready: u64,
-        hard_state: Option<HardState>,
-        entries: Vec<Entry>,
-    ) -> Result<bool, String> {
-        if self.inline_until.is_some_and(|until| self.own.clock().now() < until) {
-            let saved = self.log.save_here(hard_state.as_ref(), &entries);
-            if saved.map_err(|error| format!("failed to write the WAL: {error}"))? {
-                return Ok(true);
-            }
+    fn append(&mut self, write: WalWrite) -> Result<bool, String> {
+        let is_inline = self.inline_until.is_some_and(|until| self.own.clock().now() < until);
+        let failed = |error| format!("failed to write the WAL: {error}");
+        if is_inline && self.log.write_inline(&write).map_err(failed)? {
+            return Ok(true);
         }
-        self.log.save(ready, hard_state, entries);
+        self.log.push(WalJob::Append(write));
         Ok(false)
     }
 
@@ -116,7 +111,7 @@ impl RaftIo<WalReader> for WalIo {
     }
 
     fn after_sync(&mut self, event: WalSynced) {
-        self.log.report(event);
+        self.log.push(WalJob::Report(event));
     }
 
     fn save_lost_entry(&mut self, entry: Option<Acknowledged>) {
@@ -130,7 +125,7 @@ impl RaftIo<WalReader> for WalIo {
     }
 
     fn record_snapshot(&mut self, index: u64, term: u64, conf_state: ConfState) {
-        self.log.record_snapshot(index, term, conf_state);
+        self.log.push(WalJob::Snapshot(index, term, conf_state));
     }
 
     fn compact_log(&mut self, raft: &mut Raft<WalReader>, cause: LogCompaction) {

@@ -13,7 +13,7 @@ use rusd_base::ids::MemberId;
 use rusd_base::threads;
 use rusd_cluster::members::Member;
 use rusd_cluster::v2::Image;
-use rusd_mvcc::{CutOff, Look as CompactionScan};
+use rusd_mvcc::{CompactionScan, RemovedVersions};
 use rusd_pb::raftpb::Message;
 use rusd_rafthttp::Outgoing;
 use rusd_rafthttp::stores::Fetched;
@@ -67,6 +67,10 @@ impl ActixIo<'_> {
     }
 }
 
+fn warn_if_failed(result: std::io::Result<()>, message: &str) {
+    result.unwrap_or_else(|error| tracing::warn!(%error, "{message}"));
+}
+
 impl StoreIo<Received> for ActixIo<'_> {
     fn schedule_compaction(&mut self, delay: Duration) {
         match delay {
@@ -75,7 +79,7 @@ impl StoreIo<Received> for ActixIo<'_> {
         }
     }
 
-    fn scan(&mut self, removed: CutOff, scan: Option<CompactionScan>) {
+    fn scan(&mut self, removed: RemovedVersions, scan: Option<CompactionScan>) {
         if scan.is_none() && removed.is_empty() {
             return;
         }
@@ -90,10 +94,8 @@ impl StoreIo<Received> for ActixIo<'_> {
     }
 
     fn open_snapshot(&mut self, index: u64) {
-        self.0
-            .snapshots
-            .trigger
-            .install(Replacement::Snapshot(index), self.1.address().recipient());
+        let actor = self.1.address().recipient();
+        self.0.snapshots.trigger.install(Replacement::Snapshot(index), actor);
     }
 
     fn snapshot_installed(&mut self, index: u64) {
@@ -116,7 +118,7 @@ impl StoreIo<Received> for ActixIo<'_> {
     }
 
     fn request_snapshot(&mut self) {
-        self.0.snapshots.trigger.insist();
+        self.0.snapshots.trigger.force();
     }
 
     fn log_bounds(&self) -> (u64, u64) {
@@ -155,9 +157,8 @@ impl StoreIo<Received> for ActixIo<'_> {
             RepairEffect::Salvage { may_lose_values } => self.salvage(may_lose_values),
             RepairEffect::Install(StoreCopy { file, index, .. }) => {
                 let catch_up = replica.begin_install(index).expect("the repair has checked it");
-                snapshots
-                    .trigger
-                    .install(Replacement::Store(Box::new(file), catch_up), actor.recipient());
+                let copy = Replacement::Store(Box::new(file), catch_up);
+                snapshots.trigger.install(copy, actor.recipient());
             }
             RepairEffect::Verify { voters, copied_at } => {
                 let reader = replica.state.machine.reader();
@@ -171,31 +172,19 @@ impl StoreIo<Received> for ActixIo<'_> {
                     tracing::error!(%error, "cannot note on the disk that the store is wrong");
                 }
             }
-            RepairEffect::MarkUnverified(Some(donor)) => {
-                if let Err(error) = snapshots.unverified.write(donor) {
-                    tracing::warn!(
-                        %error,
-                        "cannot note on the disk that the store is an unverified copy"
-                    );
-                }
-            }
-            RepairEffect::MarkUnverified(None) => {
-                if let Err(error) = snapshots.unverified.remove() {
-                    tracing::warn!(%error, "cannot remove the note of an unverified copy");
-                }
-            }
-            RepairEffect::ReleaseQuarantine => {
-                if let Some(Err(error)) =
-                    history.as_ref().map(|it| quarantine::mark_redundant(&it.1))
-                {
-                    tracing::warn!(%error, "failed to mark the old store as redundant");
-                }
-            }
-            RepairEffect::Quarantine(_)
-            | RepairEffect::RaiseCorruptAlarm
-            | RepairEffect::Exit(_) => {
-                unreachable!("StoreState runs these")
-            }
+            RepairEffect::MarkUnverified(Some(donor)) => warn_if_failed(
+                snapshots.unverified.write(donor),
+                "cannot note on the disk that the store is an unverified copy",
+            ),
+            RepairEffect::MarkUnverified(None) => warn_if_failed(
+                snapshots.unverified.remove(),
+                "cannot remove the note of an unverified copy",
+            ),
+            RepairEffect::ReleaseQuarantine => warn_if_failed(
+                history.as_ref().map_or(Ok(()), |(_, dir)| quarantine::mark_redundant(dir)),
+                "failed to mark the old store as redundant",
+            ),
+            _ => unreachable!("StoreState runs the effects that need no I/O"),
         }
     }
 

@@ -5,7 +5,7 @@ use super::io::StoreIo;
 use rusd_base::clock::Clock;
 use rusd_base::pacer::FOREGROUND_WINDOW;
 use rusd_mvcc::backend::BackendError;
-use rusd_mvcc::{CompactProgress, Looked as ScanResult};
+use rusd_mvcc::{CompactProgress, ScanResult};
 use rusd_obs::log::known;
 use rusd_obs::metrics::metrics;
 use rusd_state::apply::Machine;
@@ -33,18 +33,19 @@ fn step(number: usize, batch_rows: usize, batch_pause: Duration) -> (usize, Dura
     }
 }
 
+#[derive(Default)]
 pub struct Compaction {
     batch_rows: usize,
     batch_pause: Duration,
     /// When entries were last applied.
-    pub(super) applied_at: Instant,
+    pub(super) applied_at: Option<Instant>,
     /// Whether a physical compaction is among those that are scheduled.
     pub(super) is_awaited: bool,
     /// The steps that the running compaction has finished.
     steps: usize,
     /// When it began, and when its current step did.
     began: Option<Instant>,
-    step_began: Instant,
+    step_began: Option<Instant>,
     /// Since when it has waited for the saved index.
     index_awaited_since: Option<Instant>,
 }
@@ -52,17 +53,7 @@ pub struct Compaction {
 impl Compaction {
     /// With `--compaction-batch-limit` and `--compaction-sleep-interval`.
     pub fn new(batch_rows: usize, batch_pause: Duration, now: Instant) -> Compaction {
-        let (applied_at, step_began, began, index_awaited_since) = (now, now, None, None);
-        Compaction {
-            batch_rows,
-            batch_pause,
-            applied_at,
-            is_awaited: false,
-            steps: 0,
-            began,
-            step_began,
-            index_awaited_since,
-        }
+        Compaction { batch_rows, batch_pause, applied_at: Some(now), ..Compaction::default() }
     }
 
     /// Starts the next scan, if a compaction is scheduled and may go on.
@@ -81,9 +72,9 @@ impl Compaction {
             return io.schedule_compaction(POLL_INTERVAL);
         }
         let (rows, _) = step(self.steps, self.batch_rows, self.batch_pause);
-        let (removed, scan) = (store.take_cut_off(), store.compaction_look(rows));
+        let (removed, scan) = (store.take_removed(), store.next_scan(rows));
         if scan.is_some() {
-            self.step_began = now;
+            self.step_began = Some(now);
         }
         io.scan(removed, scan);
     }
@@ -97,24 +88,25 @@ impl Compaction {
         io: &mut impl StoreIo<F>,
     ) -> Result<(), BackendError> {
         let (revision, progress) = (scanned.revision(), store.compacted(scanned)?);
-        let (now, began) = (clock.now(), self.began.take().unwrap_or(self.step_began));
-        let steps = std::mem::take(&mut self.steps);
+        let (now, steps) = (clock.now(), std::mem::take(&mut self.steps));
+        let step_began = self.step_began.unwrap_or(now);
+        let began = self.began.take().unwrap_or(step_began);
         if progress == CompactProgress::Void {
             // The store was replaced during the scan.
             return Ok(());
         }
-        metrics().db_compaction_pause.observe((now - self.step_began).as_millis() as f64);
+        metrics().db_compaction_pause.observe((now - step_began).as_millis() as f64);
         if progress == CompactProgress::More {
             (self.steps, self.began) = (steps + 1, Some(began));
             let (_, pause) = step(steps, self.batch_rows, self.batch_pause);
-            let is_idle = self.step_began >= self.applied_at + FOREGROUND_WINDOW;
+            let is_idle = self.applied_at.is_none_or(|at| step_began >= at + FOREGROUND_WINDOW);
             let skips_pause =
                 (is_idle || self.is_awaited) && self.batch_pause <= OPTIONAL_PAUSE_MAX;
             io.schedule_compaction(if skips_pause { Duration::ZERO } else { pause });
             return Ok(());
         }
         self.is_awaited = false;
-        io.scan(store.take_cut_off(), None);
+        io.scan(store.take_removed(), None);
         let took = now - began;
         metrics().db_compaction_total.observe(took.as_millis() as f64);
         metrics().db_compaction_last.set(i64::try_from(clock.unix().as_secs()).unwrap_or(i64::MAX));

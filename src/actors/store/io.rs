@@ -5,7 +5,7 @@ use crate::actors::raft::messages::Waiter;
 use rusd_base::ids::MemberId;
 use rusd_cluster::members::Member;
 use rusd_cluster::v2::Image;
-use rusd_mvcc::{CutOff, Look as CompactionScan, Looked as ScanResult};
+use rusd_mvcc::{CompactionScan, RemovedVersions, ScanResult};
 use rusd_pb::raftpb::Message;
 use rusd_state::consistency::digests::DigestResponse;
 use rusd_state::repair::{RepairEffect, RepairEvent};
@@ -29,7 +29,7 @@ pub trait StoreIo<F> {
     /// Delivers [`StoreEvent::CompactionDue`] after `delay`.
     fn schedule_compaction(&mut self, delay: Duration);
     /// On another thread, drops `removed` and runs `scan`, whose result it delivers.
-    fn scan(&mut self, removed: CutOff, scan: Option<CompactionScan>);
+    fn scan(&mut self, removed: RemovedVersions, scan: Option<CompactionScan>);
     /// Opens the database of the leader's snapshot at `index`, for `Replica::replace_store`.
     fn open_snapshot(&mut self, index: u64);
     fn snapshot_installed(&mut self, index: u64);

@@ -73,6 +73,8 @@ pub struct Pace {
     pub clock: Arc<dyn Clock>,
 }
 
+type PeriodicStep = fn(&mut StoreActor, &mut Context<StoreActor>) -> Duration;
+
 pub type View = Box<dyn Fn() -> std::result::Result<engine::View, BackendError> + Send>;
 
 /// What StoreActor needs to take, send and receive snapshots, and to repair its store.
@@ -117,24 +119,14 @@ impl StoreActor {
         let compaction = Compaction::new(pace.compact_rows, pace.compact_pause, now);
         let deps = StoreDeps { snapshots, raft: links.raft.clone(), shutdown, history: None };
         let store = StoreState::new(state, links, repair, compaction);
-        StoreActor {
-            store,
-            deps,
-            shared,
-            pace,
-            tree: Default::default(),
-            timings: Default::default(),
-        }
+        let (tree, timings) = Default::default();
+        StoreActor { store, deps, shared, pace, tree, timings }
     }
 
-    /// Has repairs compare the donor's history, use the files in `member_dir` if there is no donor,
+    /// Has repairs compare the donor's history, use the files in `dir` if there is no donor,
     /// and mark the stores that they make redundant.
-    pub(crate) fn guarding_history(
-        mut self,
-        guard: Arc<HistoryGuard>,
-        member_dir: PathBuf,
-    ) -> Self {
-        self.deps.history = Some((guard, member_dir));
+    pub(crate) fn guarding_history(mut self, guard: Arc<HistoryGuard>, dir: PathBuf) -> Self {
+        self.deps.history = Some((guard, dir));
         self
     }
 
@@ -157,7 +149,7 @@ impl StoreActor {
                 trigger.note_v2(ended);
             }
             if applied.version_fell {
-                trigger.insist();
+                trigger.force();
             }
             self.timings.applied(ended.duration_since(begun), applied, pace.slow_apply);
             begun = ended;
@@ -183,9 +175,7 @@ impl StoreActor {
     /// Dropping the reply is a refusal.
     fn serve_peer(&mut self, request: PeerRequest) {
         match request {
-            PeerRequest::Marks(entries, reply) => {
-                _ = self.store.digests(entries).map(|it| reply.send(it))
-            }
+            PeerRequest::Marks(of, reply) => _ = self.store.digests(of).map(|it| reply.send(it)),
             PeerRequest::Store(index_min, reply) => {
                 if self.store.may_donate(index_min)
                     && let Ok(view) = (self.deps.snapshots.view)()
@@ -202,7 +192,7 @@ impl StoreActor {
         let (log_bytes, now) = (self.shared.wal.written_bytes(), self.pace.clock.now());
         let trigger = &mut self.deps.snapshots.trigger;
         if self.shared.disk.wal_intact_from().is_some_and(|intact| trigger.index() < intact) {
-            trigger.insist();
+            trigger.force();
         }
         // The WAL must keep the entries that the store's replacement lacks.
         let is_leaving = self.store.replica.is_installing() || self.store.repair.is_under_way();
@@ -216,7 +206,7 @@ impl StoreActor {
             "local-member-snapshot-count" = trigger.count(),
             "triggering snapshot"
         );
-        trigger.snap(self.store.replica.point(), log_bytes);
+        trigger.snap(self.store.replica.snapshot_state(), log_bytes);
     }
 
     /// Ends a member that the cluster has left behind (etcd v3.5.17 `membership/cluster.go`
@@ -231,39 +221,36 @@ impl StoreActor {
         }
     }
 
-    fn sweep(&mut self, ctx: &mut Context<Self>) {
-        ctx.run_later(SWEEP_INTERVAL, |actor, ctx| {
-            rt::or_abort("StoreActor", || {
-                actor.store.sweep();
-                actor.tree.sweep(actor.store.replica.state.cluster.tree_mut());
-                actor.check_version();
-                actor.snap_if_due();
-            });
-            actor.sweep(ctx);
+    /// Runs `step` after `pause`, and again after each pause that it returns.
+    fn repeat(ctx: &mut Context<Self>, pause: Duration, step: PeriodicStep) {
+        ctx.run_later(pause, move |actor, ctx| {
+            let pause = rt::or_abort("StoreActor", || step(actor, ctx));
+            Self::repeat(ctx, pause, step);
         });
     }
 
-    fn check_store(&mut self, ctx: &mut Context<Self>) {
-        rt::or_abort("StoreActor", || self.run(ctx, |store, io| store.check_store(io)));
+    fn sweep(&mut self, _: &mut Context<Self>) -> Duration {
+        self.store.sweep();
+        self.tree.sweep(self.store.replica.state.cluster.tree_mut());
+        self.check_version();
+        self.snap_if_due();
+        SWEEP_INTERVAL
+    }
+
+    fn check_store(&mut self, ctx: &mut Context<Self>) -> Duration {
+        self.run(ctx, |store, io| store.check_store(io));
         // A member that is alone has nobody to ask, and sleeps on.
-        let pause = if self.store.others().is_empty() { SWEEP_INTERVAL } else { ROUND };
-        ctx.run_later(pause, Self::check_store);
+        if self.store.others().is_empty() { SWEEP_INTERVAL } else { ROUND }
     }
 
-    /// Nodes of the v2 tree end when the log says so, at the leader's time.
-    fn sync_v2(&mut self, ctx: &mut Context<Self>) {
-        ctx.run_later(V2_SYNC_INTERVAL, |actor, ctx| {
-            rt::or_abort("StoreActor", || {
-                let tree = actor.store.replica.state.cluster.tree();
-                if tree.has_ttl_keys() && actor.shared.raft.status().is_leader {
-                    let Time(time) = Time::of_day(actor.pace.clock.unix());
-                    let method = "SYNC".to_owned();
-                    let request = rpc::Request { method, time, ..Default::default() };
-                    actor.store.links.raft.submit_v2(request);
-                }
-            });
-            actor.sync_v2(ctx);
-        });
+    /// Nodes of the v2 tree expire when the log says so, at the leader's time.
+    fn sync_v2(&mut self, _: &mut Context<Self>) -> Duration {
+        let tree = self.store.replica.state.cluster.tree();
+        if tree.has_ttl_keys() && self.shared.raft.status().is_leader {
+            let (Time(time), method) = (Time::of_day(self.pace.clock.unix()), "SYNC".to_owned());
+            self.store.links.raft.submit_v2(rpc::Request { method, time, ..Default::default() });
+        }
+        V2_SYNC_INTERVAL
     }
 }
 
@@ -273,9 +260,10 @@ impl Actor for StoreActor {
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(rusd_base::limits::RAFT_MAILBOX_MAX);
         self.store.resume_compaction(&mut ActixIo(&mut self.deps, ctx));
-        self.check_store(ctx);
-        self.sweep(ctx);
-        self.sync_v2(ctx);
+        let pause = rt::or_abort("StoreActor", || self.check_store(ctx));
+        Self::repeat(ctx, pause, Self::check_store);
+        Self::repeat(ctx, SWEEP_INTERVAL, Self::sweep);
+        Self::repeat(ctx, V2_SYNC_INTERVAL, Self::sync_v2);
     }
 }
 
@@ -301,9 +289,7 @@ impl Handler<ToStore> for StoreActor {
             }
             ToStore::Asked(request) => self.serve_peer(request),
             ToStore::Watch { epoch, hub } => self.store.set_feed(epoch, hub),
-            ToStore::Tree(query) => {
-                self.tree.serve(*query, self.store.replica.state.cluster.tree_mut())
-            }
+            ToStore::Tree(it) => self.tree.serve(*it, self.store.replica.state.cluster.tree_mut()),
             ToStore::Shrink(done) => {
                 self.store.replica.state.machine.shrink();
                 let _ = done.send(());

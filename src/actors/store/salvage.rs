@@ -2,7 +2,8 @@
 //! peer offers a store. The result is installed as a peer's store would be.
 
 use rusd_base::ids::MemberId;
-use rusd_state::repair::{SalvageFailure, StoreCopy};
+use rusd_state::repair::SalvageFailure::{self, Impossible, Transient};
+use rusd_state::repair::StoreCopy;
 use rusd_storage::salvage::{Damage, Fidelity, Finding, Repair, SalvageError};
 use rusd_storage::snap::{Received, SnapError};
 use std::fs::File;
@@ -20,16 +21,11 @@ pub(super) fn copy(
     offer: impl FnOnce(),
 ) -> Result<StoreCopy<Received>, SalvageFailure> {
     let fidelity = if may_lose_values { Fidelity::Keys } else { Fidelity::Exact };
-    let file = File::open(snap_dir.join("db"));
-    let file = file.map_err(|error| SalvageFailure::Impossible(error.to_string()))?;
-    let plan = || {
-        Repair::plan(&file, fidelity).map_err(|error| SalvageFailure::Impossible(error.to_string()))
-    };
+    let file = File::open(snap_dir.join("db")).map_err(|error| Impossible(error.to_string()))?;
+    let plan = || Repair::plan(&file, fidelity).map_err(|error| Impossible(error.to_string()));
     let retry = |error: SalvageError| match error {
-        SalvageError::Output(SnapError::Corrupt { .. }) => {
-            SalvageFailure::Impossible(error.to_string())
-        }
-        _ => SalvageFailure::Transient(error.to_string()),
+        SalvageError::Output(SnapError::Corrupt { .. }) => Impossible(error.to_string()),
+        _ => Transient(error.to_string()),
     };
     let mut output = plan()?.output(snap_dir).map_err(retry)?;
     offer();

@@ -31,6 +31,9 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
+type Effects = Vec<StoreEffect<Waiter>>;
+type Outcome = Result<(), RepairError>;
+
 /// What StoreActor writes to.
 pub struct StoreLinks {
     pub state: Publisher<PublishedStore>,
@@ -72,7 +75,7 @@ impl<F> StoreState<F> {
         &mut self,
         work: StoreWork<Waiter>,
         mut observe: impl FnMut(&Entry, &AppliedEntry),
-    ) -> Result<Vec<StoreEffect<Waiter>>, ApplyError> {
+    ) -> Result<Effects, ApplyError> {
         let (state, clock, mut revokes) = (&self.links.state, self.links.raft.clock(), Vec::new());
         let effects = self.replica.apply(work, Time::of_day(clock.unix()), |entry, applied| {
             failpoint::hit(failpoint::STORE_APPLY);
@@ -88,26 +91,18 @@ impl<F> StoreState<F> {
             }
             observe(entry, applied);
         });
-        self.compaction.applied_at = clock.now();
+        self.compaction.applied_at = Some(clock.now());
         if !revokes.is_empty() {
             self.links.leases.revokes_applied(revokes);
         }
         effects
     }
 
-    pub fn run_effects(
-        &mut self,
-        effects: Vec<StoreEffect<Waiter>>,
-        io: &mut impl StoreIo<F>,
-    ) -> Result<(), RepairError> {
+    pub fn run_effects(&mut self, effects: Effects, io: &mut impl StoreIo<F>) -> Outcome {
         effects.into_iter().try_for_each(|effect| self.run_effect(effect, io))
     }
 
-    fn run_effect(
-        &mut self,
-        effect: StoreEffect<Waiter>,
-        io: &mut impl StoreIo<F>,
-    ) -> Result<(), RepairError> {
+    fn run_effect(&mut self, effect: StoreEffect<Waiter>, io: &mut impl StoreIo<F>) -> Outcome {
         let StoreLinks { state, raft, leases, tokens } = &self.links;
         match effect {
             StoreEffect::ToWatchHub(events) => _ = self.feed.as_ref().map(|feed| feed.tell(events)),
@@ -140,7 +135,7 @@ impl<F> StoreState<F> {
             }
             StoreEffect::RaiseNoSpace => {
                 tracing::warn!("a write exceeded the space quota: raising the NOSPACE alarm");
-                self.raise_no_space();
+                self.raise(AlarmType::Nospace, self.links.state.member_id);
             }
             StoreEffect::StartCompaction => io.schedule_compaction(Duration::ZERO),
             StoreEffect::SendSnapshot(message, tree) if self.replica.has_store() => {
@@ -162,9 +157,8 @@ impl<F> StoreState<F> {
             }
             StoreEffect::StoreReplaced => {
                 leases.restored();
-                self.feed
-                    .iter()
-                    .for_each(|feed| feed.skip_to(self.replica.state.machine.revision()));
+                let revision = self.replica.state.machine.revision();
+                self.feed.iter().for_each(|feed| feed.skip_to(revision));
                 self.resume_compaction(io);
             }
             StoreEffect::SnapshotInstalled(index) => {
@@ -212,12 +206,10 @@ impl<F> StoreState<F> {
             }
             StoreEvent::Digests(peer, response) => {
                 self.awaited.remove(&peer);
-                findings
-                    .extend(response.iter().flat_map(|it| self.replica.compare_digests(peer, it)));
+                findings = response.map_or(findings, |it| self.replica.compare_digests(peer, &it));
                 for finding in findings.iter().cloned() {
-                    metrics()
-                        .store_differences
-                        .inc_by(matches!(finding, Finding::Differs(..)).into());
+                    let differs = matches!(finding, Finding::Differs(..));
+                    metrics().store_differences.inc_by(differs.into());
                     self.step_repair(RepairEvent::DigestsDiffer(finding), io)?;
                 }
             }
@@ -227,7 +219,7 @@ impl<F> StoreState<F> {
     }
 
     /// Runs one round of repair, and of the comparison of digests.
-    pub fn check_store(&mut self, io: &mut impl StoreIo<F>) -> Result<(), RepairError> {
+    pub fn check_store(&mut self, io: &mut impl StoreIo<F>) -> Outcome {
         if let Some(error) = self.replica.state.machine.failure() {
             self.step_repair(RepairEvent::Lost(error.into()), io)?;
         }
@@ -263,39 +255,28 @@ impl<F> StoreState<F> {
     pub fn may_donate(&mut self, index_min: u64) -> bool {
         let is_settled =
             !self.replica.is_installing() && self.replica.digest_check().disputed().is_none();
-        !self.is_damaged() && is_settled && self.replica.point().index >= index_min
+        !self.is_damaged() && is_settled && self.replica.snapshot_state().index >= index_min
     }
 
     fn is_damaged(&self) -> bool {
-        !self.replica.has_store() || self.replica.state.machine.flaw().is_some()
+        !self.replica.has_store() || self.replica.state.machine.bad_page().is_some()
     }
 
-    fn step_repair(
-        &mut self,
-        event: RepairEvent<F>,
-        io: &mut impl StoreIo<F>,
-    ) -> Result<(), RepairError> {
+    fn step_repair(&mut self, event: RepairEvent<F>, io: &mut impl StoreIo<F>) -> Outcome {
         for effect in self.repair.handle(event, &self.repair_facts(io)) {
             match effect {
                 RepairEffect::Quarantine(loss) => {
                     self.replica.lose_store(&loss);
                     let reason = pinned_path::resolve(&loss.reason).into_owned();
-                    self.links
-                        .state
-                        .publish_loss(Some(StoreLoss { reason: reason.clone(), ..loss }));
+                    let loss = StoreLoss { reason: reason.clone(), ..loss };
+                    self.links.state.publish_loss(Some(loss));
                     tracing::error!(
                         reason,
                         "gave up the store: no client is served until another is here"
                     );
                     metrics().store_damaged.set(1);
                 }
-                RepairEffect::RaiseCorruptAlarm => {
-                    self.links.raft.submit_alarm(
-                        AlarmAction::Activate,
-                        MemberId(0),
-                        AlarmType::Corrupt,
-                    );
-                }
+                RepairEffect::RaiseCorruptAlarm => self.raise(AlarmType::Corrupt, MemberId(0)),
                 RepairEffect::Exit(error) => return Err(error),
                 effect => io.repair(effect, &mut self.replica),
             }
@@ -306,22 +287,18 @@ impl<F> StoreState<F> {
     fn repair_facts(&self, io: &impl StoreIo<F>) -> RepairFacts {
         let (state, store, peers) = (&self.links.state, &self.replica.state.machine, self.others());
         let connected = peers.iter().map(|it| MemberId(it.id)).filter(|id| io.is_connected(*id));
-        let (snapshot_index, durable_commit) = io.log_bounds();
+        let ((snapshot_index, durable_commit), alarms) = (io.log_bounds(), state.store.alarms());
         RepairFacts {
             now: self.links.raft.clock().now(),
             status: state.raft.status(),
             connected: connected.collect(),
             peers,
-            bad_page: store.flaw(),
+            bad_page: store.bad_page(),
             is_rebuildable: store.is_rebuildable(),
             is_installing: self.replica.is_installing(),
             is_disk_full: state.is_disk_full(),
             is_needed_for_quorum: state.disk.status().quorum() == Quorum::NeedsMember,
-            has_corrupt_alarm: state
-                .store
-                .alarms()
-                .iter()
-                .any(|it| it.alarm() == AlarmType::Corrupt),
+            has_corrupt_alarm: alarms.iter().any(|it| it.alarm() == AlarmType::Corrupt),
             snapshot_index,
             durable_commit,
             applied_index: self.replica.applied_index(),
@@ -353,7 +330,7 @@ impl<F> StoreState<F> {
     /// Drops waiters whose callers have gone, and hands an idle position to the engine.
     pub fn sweep(&mut self) {
         if self.replica.sweep(Waiter::is_closed) {
-            self.raise_no_space();
+            self.raise(AlarmType::Nospace, self.links.state.member_id);
         }
         self.replica.state.machine.flush_position();
     }
@@ -364,9 +341,8 @@ impl<F> StoreState<F> {
         members.filter(|member| member.id != self.links.state.member_id.0).cloned().collect()
     }
 
-    fn raise_no_space(&self) {
-        let member = self.links.state.member_id;
-        self.links.raft.submit_alarm(AlarmAction::Activate, member, AlarmType::Nospace);
+    fn raise(&self, alarm: AlarmType, member: MemberId) {
+        self.links.raft.submit_alarm(AlarmAction::Activate, member, alarm);
     }
 
     fn snapshot_installed(&self, index: u64) {

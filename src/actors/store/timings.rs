@@ -44,6 +44,8 @@ const OPS: [(&str, Is); 28] = [
     ("unknown", |request| request.auth_status.is_some()),
 ];
 
+const V2_METHODS: [&str; 5] = ["POST", "PUT", "DELETE", "QGET", "SYNC"];
+
 /// What etcd calls a request that is proposed.
 pub(crate) fn name(request: &rpc::InternalRaftRequest) -> &'static str {
     let name = OPS.iter().find(|(_, is)| is(request)).map_or("unknown", |(name, _)| name);
@@ -73,45 +75,28 @@ impl Timings {
     pub(super) fn applied(&mut self, took: Duration, applied: &AppliedEntry, expected: Duration) {
         match &applied.content {
             EntryContent::V3(request) => {
-                self.applied_v3(took, request, &applied.result);
                 if took > expected {
                     warn_slow(took, expected, request, &applied.result);
                 }
+                let Some(op) = OPS.iter().position(|(_, is)| is(request)) else { return };
+                let success = matches!(applied.result, Ok(_) | Err(Error::Compacted));
+                let histogram = &mut self.applies[op][usize::from(success)];
+                let histogram =
+                    histogram.get_or_insert_with(|| durations("v3", OPS[op].0, success));
+                histogram.observe(took.as_secs_f64());
             }
             EntryContent::V2(request) => {
                 let refused = matches!(&applied.result, Ok(Reply::Tree(told)) if told.is_err());
-                applied_v2(took, &request.method, !refused);
+                let method = V2_METHODS.into_iter().find(|it| *it == request.method);
+                durations("v2", method.unwrap_or("unknown"), !refused).observe(took.as_secs_f64());
             }
             EntryContent::Nothing | EntryContent::Change(_) => {}
         }
     }
-
-    fn applied_v3(
-        &mut self,
-        took: Duration,
-        request: &rpc::InternalRaftRequest,
-        result: &Result<Reply>,
-    ) {
-        let Some(op) = OPS.iter().position(|(_, is)| is(request)) else { return };
-        let success = matches!(result, Ok(_) | Err(Error::Compacted));
-        self.applies[op][usize::from(success)]
-            .get_or_insert_with(|| {
-                let success = if success { "true" } else { "false" };
-                metrics().apply_duration.with_label_values(&["v3", OPS[op].0, success])
-            })
-            .observe(took.as_secs_f64());
-    }
 }
 
-/// `method` is one of etcd's.
-fn applied_v2(took: Duration, method: &str, success: bool) {
-    let method = match method {
-        "POST" | "PUT" | "DELETE" | "QGET" | "SYNC" => method,
-        _ => "unknown",
-    };
-    let durations = &metrics().apply_duration;
-    let success = if success { "true" } else { "false" };
-    durations.with_label_values(&["v2", method, success]).observe(took.as_secs_f64());
+fn durations(api: &str, operation: &str, success: bool) -> Histogram {
+    metrics().apply_duration.with_label_values(&[api, operation, &success.to_string()])
 }
 
 /// (etcd v3.5.17 `server/etcdserver/util.go` warnOfExpensiveRequest)

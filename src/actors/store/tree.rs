@@ -23,12 +23,8 @@ impl TreeService {
                 metrics().tree_reads.with_label_values(&[action]).inc();
                 let _ = reply.send(tree.open(&path));
             }
-            AskTree::Watch { watch, reply } => {
-                let _ = reply.send(self.watch(watch, tree));
-            }
-            AskTree::Image(reply) => {
-                let _ = reply.send(tree.image());
-            }
+            AskTree::Watch { watch, reply } => _ = reply.send(self.watch(watch, tree)),
+            AskTree::Image(reply) => _ = reply.send(tree.image()),
             AskTree::Stats(reply) => {
                 self.sweep(tree);
                 let watchers = self.watchers.len() as u64;
@@ -61,12 +57,7 @@ impl TreeService {
             return;
         }
         let metrics = metrics();
-        for (action, now, before) in now
-            .writes()
-            .into_iter()
-            .zip(before.writes())
-            .map(|((action, now), (_, before))| (action, now, before))
-        {
+        for ((action, now), (_, before)) in now.writes().into_iter().zip(before.writes()) {
             // A leader's snapshot brings the counts of another tree.
             if let Some(more) = now.checked_sub(before).filter(|more| *more > 0) {
                 metrics.tree_writes.with_label_values(&[action]).inc_by(more);

@@ -17,15 +17,9 @@ impl Durable {
 
     /// A member applies an entry while its disk holds everything up to `synced` for good.
     pub fn applies(&mut self, member: u64, index: u64, synced: u64) -> Check {
-        if index > synced {
-            return Err(format!(
-                "durability: {member} applies {index}, its disk holds what is up to {synced}"
-            ));
-        }
+        ensure!(index <= synced, "durability: {member} applies {index}, its disk has {synced}");
         let before = self.applied.insert(member, index).unwrap_or(0);
-        if index != before + 1 {
-            return Err(format!("order: {member} applies {index} after {before}"));
-        }
+        ensure!(index == before + 1, "order: {member} applies {index} after {before}");
         Ok(())
     }
 }

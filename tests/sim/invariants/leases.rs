@@ -21,7 +21,7 @@ pub struct Leases {
     first_ends: BTreeMap<i64, u64>,
     pub expired: usize,
     /// By how much clocks may have jumped ahead while a lease lived.
-    jumped: u64,
+    pub jumped: u64,
 }
 
 impl Leases {
@@ -58,12 +58,10 @@ impl Leases {
     /// The first time that an expiry by the leader of `term` is applied.
     pub fn expired_by(&self, id: i64, term: u64, now: u64) -> Check {
         let Some(lease) = self.leases.get(&id) else { return Ok(()) };
-        match lease.arrivals.get(&term) {
-            Some(at) if now + self.jumped < at + lease.ttl => {
-                Err(format!("lease {id} is revoked before its time, despite a renewal at {at}"))
-            }
-            _ => Ok(()),
-        }
+        let Some(at) = lease.arrivals.get(&term) else { return Ok(()) };
+        let is_over = now + self.jumped >= at + lease.ttl;
+        ensure!(is_over, "lease {id} is revoked before its time, despite a renewal at {at}");
+        Ok(())
     }
 
     /// The first time that a revoke is applied: a client asked for it, or the time was over.
@@ -71,16 +69,9 @@ impl Leases {
         let Some(lease) = self.leases.remove(&id) else { return Ok(()) };
         self.expired += usize::from(expired);
         let end = *self.first_ends.entry(id).or_insert(lease.since + lease.ttl);
-        if expired && now + self.jumped < end {
-            let early = end - now;
-            return Err(format!("lease {id} is revoked {early} µs before its time"));
-        }
+        let is_early = expired && now + self.jumped < end;
+        ensure!(!is_early, "lease {id} is revoked {} µs before its time", end - now);
         Ok(())
-    }
-
-    /// The clock of some member jumps ahead: leases may end earlier by as much.
-    pub fn jumps(&mut self, ahead: u64) {
-        self.jumped += ahead;
     }
 
     /// Long after the last renewal.

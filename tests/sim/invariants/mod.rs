@@ -11,31 +11,20 @@ mod reads;
 mod watches;
 mod writes;
 
-pub use durable::Durable;
-pub use election::Elections;
-pub use leases::Leases;
-pub use log::Log;
-pub use machines::Machines;
-pub use members::Configurations;
-pub use permissions::Permissions;
-pub use reads::Reads;
-pub use watches::Watches;
-pub use writes::Writes;
-
 /// Ok, or what is violated and how.
 pub type Check = Result<(), String>;
 
 /// All of them.
 #[derive(Default)]
 pub struct Invariants {
-    pub elections: Elections,
-    pub log: Log,
-    pub durable: Durable,
-    pub members: Configurations,
-    pub permissions: Permissions,
-    pub machines: Machines,
-    pub writes: Writes,
-    pub reads: Reads,
-    pub watches: Watches,
-    pub leases: Leases,
+    pub elections: election::Elections,
+    pub log: log::Log,
+    pub durable: durable::Durable,
+    pub members: members::Configurations,
+    pub permissions: permissions::Permissions,
+    pub machines: machines::Machines,
+    pub writes: writes::Writes,
+    pub reads: reads::Reads,
+    pub watches: watches::Watches,
+    pub leases: leases::Leases,
 }

@@ -7,7 +7,7 @@ use rusd_pb::authpb::permission::Type;
 use rusd_pb::etcdserverpb as rpc;
 use std::collections::{BTreeMap, BTreeSet};
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 struct Rules {
     enabled: bool,
     /// Roles by user.
@@ -47,9 +47,7 @@ impl Rules {
             self.roles.insert(r.name.clone(), Vec::new());
         } else if let Some(r) = &request.auth_role_delete {
             self.roles.remove(&r.role);
-            for roles in self.users.values_mut() {
-                roles.remove(&r.role);
-            }
+            self.users.values_mut().for_each(|roles| _ = roles.remove(&r.role));
         } else if let Some(r) = &request.auth_role_grant_permission {
             let given = r.perm.clone().expect("granted");
             let held = self.roles.get_mut(&r.name).expect("granted");
@@ -66,8 +64,8 @@ pub struct Permissions {
     /// As they are from an index on.
     rules: BTreeMap<u64, Rules>,
     /// Changes and reads by users while authentication was on, and requests that were refused.
-    checked: usize,
-    refused: usize,
+    pub checked: usize,
+    pub refused: usize,
 }
 
 impl Permissions {
@@ -84,19 +82,18 @@ impl Permissions {
         done: bool,
         mut changed: impl Iterator<Item = &'a [u8]>,
     ) -> Check {
-        let rules = self.at(index).cloned().unwrap_or_default();
+        let mut rules = self.at(index).cloned().unwrap_or_default();
         if rules.enabled {
             let user = request.header.as_ref().map_or("", |header| &header.username);
-            if let Some(key) = changed.find(|key| !rules.permit(user, Type::Write, key)) {
-                let key = String::from_utf8_lossy(key);
-                return Err(format!("permission: {user:?} changes {key} at {index}"));
-            }
+            let denied = changed.find(|key| !rules.permit(user, Type::Write, key));
+            ensure!(denied.is_none(), "permission: {user:?} changes {denied:?} at {index}");
             self.checked += usize::from(done);
             self.refused += usize::from(!done);
         }
-        if done && is_auth(request) {
-            let mut rules = rules;
+        if done {
             rules.follow(request);
+        }
+        if self.at(index) != Some(&rules) {
             self.rules.insert(index, rules);
         }
         Ok(())
@@ -105,28 +102,9 @@ impl Permissions {
     /// A member that has applied everything up to an index tells a user about a key.
     pub fn told(&mut self, index: u64, user: &str, key: &str) -> Check {
         let Some(rules) = self.at(index) else { return Ok(()) };
-        if !rules.permit(user, Type::Read, key.as_bytes()) {
-            return Err(format!("permission: {user:?} is told of {key} at {index}"));
-        }
+        let is_permitted = rules.permit(user, Type::Read, key.as_bytes());
+        ensure!(is_permitted, "permission: {user:?} is told of {key} at {index}");
         self.checked += usize::from(rules.enabled);
         Ok(())
     }
-
-    /// What was done while authentication was on, and what was refused.
-    pub fn count(&self) -> (usize, usize) {
-        (self.checked, self.refused)
-    }
-}
-
-fn is_auth(r: &rpc::InternalRaftRequest) -> bool {
-    r.auth_enable.is_some()
-        || r.auth_disable.is_some()
-        || r.auth_user_add.is_some()
-        || r.auth_user_delete.is_some()
-        || r.auth_user_grant_role.is_some()
-        || r.auth_user_revoke_role.is_some()
-        || r.auth_role_add.is_some()
-        || r.auth_role_delete.is_some()
-        || r.auth_role_grant_permission.is_some()
-        || r.auth_role_revoke_permission.is_some()
 }

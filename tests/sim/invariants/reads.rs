@@ -26,24 +26,13 @@ impl Reads {
         self.history.entry(key.to_owned()).or_default().push((revision, value));
     }
 
-    /// A read of a key that had to see `floor` gives an answer of `revision`.
-    pub fn read(
-        &mut self,
-        key: &str,
-        floor: i64,
-        revision: i64,
-        found: Option<(i64, Vec<u8>)>,
-    ) -> Check {
-        if revision < floor {
-            return Err(format!("stale read of {key}: revision {revision}, {floor} was known"));
-        }
-        let versions = self.history.get(key).map_or(&[][..], |versions| versions);
-        let newest = versions.iter().rfind(|(at, _)| *at <= revision);
-        let expected = newest.and_then(|(at, value)| Some((*at, value.clone()?)));
-        if expected != found {
-            return Err(format!("wrong read of {key} at {revision}: {found:?}, not {expected:?}"));
-        }
-        self.told(revision);
+    /// A read of a key that had to see `floor` is served at revision `at`.
+    pub fn read(&mut self, key: &str, floor: i64, at: i64, found: Option<(i64, Vec<u8>)>) -> Check {
+        ensure!(at >= floor, "stale read of {key}: revision {at}, {floor} was known");
+        let newest = self.history.get(key).and_then(|all| all.iter().rfind(|it| it.0 <= at));
+        let expected = newest.and_then(|(changed, value)| Some((*changed, value.clone()?)));
+        ensure!(expected == found, "wrong read of {key} at {at}: {found:?}, not {expected:?}");
+        self.told(at);
         self.count += 1;
         Ok(())
     }

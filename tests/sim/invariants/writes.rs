@@ -18,9 +18,7 @@ impl Writes {
 
     pub fn acknowledged(&mut self, request: u64) -> Check {
         self.count += 1;
-        match self.logged.contains(&request) {
-            true => Ok(()),
-            false => Err(format!("lost write: request {request} is acknowledged, and not logged")),
-        }
+        ensure!(self.logged.contains(&request), "lost write: {request} is only acknowledged");
+        Ok(())
     }
 }

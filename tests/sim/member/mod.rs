@@ -9,12 +9,11 @@ mod start;
 mod store;
 mod tasks;
 
-pub use self::ports::{Conditions, SAVE_FAILED};
-pub use self::start::{Facts, found};
+pub use self::ports::{Conditions, Ports, SAVE_FAILED};
+pub use self::start::{Facts, Kept, found};
 pub use self::store::{Applied, HASHED, News, PeerCall};
 pub use self::tasks::{THREADS, Task, Thread};
 
-use self::ports::Ports;
 use self::tasks::Runtime;
 use crate::bug::Bug;
 use crate::disk::{Disk, State};
@@ -29,7 +28,7 @@ use rusd_cluster::space::DiskState;
 use rusd_mvcc::watch::StreamId;
 use rusd_pb::etcdserverpb::InternalRaftRequest;
 use rusd_pb::raftpb::HardState;
-use rusd_raft::driver::NodeStatus;
+use rusd_raft::{driver::NodeStatus, effect::WalWrite};
 use rusd_testkit::mix;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -96,7 +95,7 @@ impl Process {
                 if let (ToRaft::Flush, Some(Bug::CommitBeforeEntries)) = (&message, bug) {
                     let commit = raft.raft.driver.status().committed;
                     let state = HardState { commit, ..ports.disk.read().hard_state };
-                    ports.append(0, Some(state), Vec::new())?;
+                    ports.append(WalWrite { hard_state: Some(state), ..WalWrite::default() })?;
                 }
                 wants_flush = raft.handle(message, ports)?;
             }
@@ -108,9 +107,7 @@ impl Process {
                 _ => unreachable!("no simulated actor sends this"),
             },
             Task::SnapshotOpened(index) => self.install_snapshot(index, &mut news)?,
-            Task::StoreOpened(state, catch_up) => {
-                self.install_copy(*state, &catch_up, &mut news)?
-            }
+            Task::StoreOpened(copy, catch_up) => self.install_copy(*copy, &catch_up, &mut news)?,
             Task::StoreEvent(event) => _ = self.handle_store(event)?,
             Task::Leases(message) => self.leases.receive(message),
             Task::LeaseTimer(restarts) if restarts == self.restarts => self.on_lease_timer(),
@@ -137,8 +134,8 @@ impl Process {
 
     /// The raft crate draws its election timeouts itself; here they follow from the seed.
     fn seed_election_timeout(&mut self) {
-        let (term, Facts { id, seed, ties, .. }) = (self.status().term, self.facts);
-        let own = if ties && term % 2 == 1 { 0 } else { mix(id) ^ (self.ticks / 16) };
+        let (term, Facts { id, seed, plan, .. }) = (self.status().term, self.facts);
+        let own = if plan.ties && term % 2 == 1 { 0 } else { mix(id) ^ (self.ticks / 16) };
         let drawn = mix(seed ^ own ^ mix(term << 20)) % ELECTION_TICKS as u64;
         self.raft.raft.driver.set_election_timeout(ELECTION_TICKS + drawn as usize);
     }

@@ -9,8 +9,8 @@ use rusd::simulation::{LogCompaction, Raft, RaftHandle, RaftIo, WalSynced};
 use rusd_base::clock::Clock as _;
 use rusd_base::ids::MemberId;
 use rusd_cluster::members::{Member, PeerChange};
-use rusd_pb::raftpb::{ConfState, Entry, HardState, Message, Snapshot, SnapshotMetadata};
-use rusd_raft::node::Acknowledged;
+use rusd_pb::raftpb::{ConfState, Entry, Message, Snapshot, SnapshotMetadata};
+use rusd_raft::{effect::WalWrite, node::Acknowledged};
 use rusd_testkit::TestRng;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -67,12 +67,8 @@ impl Ports {
 
     /// Begins a write, and returns when it will be durable.
     fn write(&mut self) -> Result<u64, String> {
-        let Conditions { save_takes, save_fails, .. } = self.conditions;
-        if save_fails {
-            Err(SAVE_FAILED.into())
-        } else {
-            Ok(self.writer.done(self.now(), save_takes))
-        }
+        ensure!(!self.conditions.save_fails, "{SAVE_FAILED}");
+        Ok(self.writer.done(self.now(), self.conditions.save_takes))
     }
 
     fn until_idle(&self) -> u64 {
@@ -93,12 +89,8 @@ impl RaftIo<Disk> for Ports {
         Ok(())
     }
 
-    fn append(
-        &mut self,
-        number: u64,
-        mut state: Option<HardState>,
-        entries: Vec<Entry>,
-    ) -> Result<bool, String> {
+    fn append(&mut self, write: WalWrite) -> Result<bool, String> {
+        let WalWrite { ready: number, hard_state: mut state, entries } = write;
         if let (Some(Bug::VoteNotSaved), Some(state)) = (self.bug, &mut state) {
             state.vote = 0;
         }

@@ -13,7 +13,7 @@ use rusd_raft::log::Archive as _;
 use rusd_state::apply::{Payload, payload};
 use rusd_state::consistency::digests::Finding;
 use rusd_state::repair::{RepairError, RepairEvent, StoreCopy};
-use rusd_state::replica::{CatchUp, EntryContent, Point, ReplicatedState};
+use rusd_state::replica::{CatchUp, EntryContent, ReplicatedState, SnapshotState};
 use std::sync::Arc;
 
 /// The member that applies a put in another way, and from which index on.
@@ -48,15 +48,12 @@ impl Process {
 
     /// Keeps out of the history what no sound store has applied.
     pub(super) fn mark_void(&mut self, tampered: Option<u64>, done: &mut [Applied]) {
-        let is_void = self.is_to_plant() || self.is_wrong || !self.has_store();
+        let is_void = !self.may_be_read() || !self.has_store();
         // What came before the damage in its batch was answered.
-        let sound = match self.is_to_plant() || self.is_wrong {
-            true => 0,
-            false => done
-                .iter()
-                .rposition(|one| matches!(one.done.content, EntryContent::V3(_)) && !one.is_void)
-                .map_or(0, |at| at + 1),
-        };
+        let is_answered =
+            |it: &Applied| matches!(it.done.content, EntryContent::V3(_)) && !it.is_void;
+        let last = done.iter().rposition(is_answered).filter(|_| self.may_be_read());
+        let sound = last.map_or(0, |at| at + 1);
         for one in &mut done[sound..] {
             one.is_void = is_void;
             if Some(one.entry.index) == tampered && one.done.result.is_ok() {
@@ -96,7 +93,7 @@ impl Process {
 
     /// A copy of the store as it is now.
     pub fn copy(&mut self) -> StoreCopy<State> {
-        let Point { index, term, .. } = self.store.replica.point();
+        let SnapshotState { index, term, .. } = self.store.replica.snapshot_state();
         let cluster = self.store.replica.state.cluster.clone();
         let file = State { index, term, engine: Arc::new(self.ports.engine.copy(None)), cluster };
         StoreCopy { file, index: self.machine().position().0, donor: self.state().member_id }

@@ -6,6 +6,7 @@ use super::tasks::{Runtime, Task};
 use super::{ELECTION_TICKS, Process};
 use crate::bug::Bug;
 use crate::disk::{Disk, Engine};
+use crate::plan::Plan;
 use rusd::simulation as server;
 use rusd_base::ids::{ClusterId, MemberId};
 use rusd_cluster::members::{Member, Members};
@@ -30,6 +31,19 @@ const LEASE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// Rows that one step of a compaction scans: few, so that crashes come between.
 const COMPACT_ROWS: usize = 7;
 
+/// What a member's last life has left, besides its log and its rows.
+#[derive(Clone, Copy, Default)]
+pub struct Kept {
+    /// The marker of a log that has lost entries.
+    pub lost_entry: Option<Acknowledged>,
+    /// Its store cannot be read.
+    pub damaged: bool,
+    /// That is because it has diverged.
+    pub is_marked: bool,
+    /// What its store had applied; 0 if it had none.
+    pub applied: u64,
+}
+
 /// What a member is told of its world at a start.
 #[derive(Clone, Copy)]
 pub struct Facts {
@@ -37,18 +51,8 @@ pub struct Facts {
     pub seed: u64,
     /// Counts its starts: what it draws is never the same twice.
     pub incarnation: u64,
-    /// It takes snapshots and releases its log.
-    pub snapshots: bool,
-    /// It campaigns when others do.
-    pub ties: bool,
-    pub lease_checkpoints: bool,
-    pub lost_entry: Option<Acknowledged>,
-    /// Its store cannot be read.
-    pub damaged: bool,
-    /// That is because it has diverged.
-    pub is_marked: bool,
-    /// What its store had applied before it stopped.
-    pub applied_before: u64,
+    pub plan: Plan,
+    pub kept: Kept,
     pub bug: Option<Bug>,
 }
 
@@ -72,7 +76,7 @@ impl Process {
         let (id, snapshot) = (facts.id, disk.snapshot());
         let mut engine = Arc::clone(engine);
         let mut machine = open(&engine)?;
-        if facts.damaged {
+        if facts.kept.damaged {
             engine = Arc::default();
             machine = open(&engine)?;
         } else if let Some(state) = snapshot.as_ref().filter(|it| it.index > machine.position().0) {
@@ -91,14 +95,14 @@ impl Process {
         recovery.reach(machine.position().0.max(at.0)).map_err(of_member)?;
         let commit = recovery.hard_state().commit;
         let term = recovery.term_at(commit);
-        if facts.damaged {
+        if facts.kept.damaged {
             machine.skip(commit, term);
         }
         let cluster = snapshot.map_or_else(Cluster::default, |state| state.cluster);
         let mut state = ReplicatedState { machine, cluster };
         let ahead = recovery.ahead();
         let replayed = entries.iter().filter(|entry| ahead.contains(&entry.index));
-        let with_other_flags = match facts.damaged {
+        let with_other_flags = match facts.kept.damaged {
             true => None,
             false => replay_with_other_flags(&engine, &state.cluster, replayed, facts)?,
         };
@@ -109,7 +113,7 @@ impl Process {
                 recovery.replay(&mut state, entry, NOON).map_err(|error| error.to_string())?;
             if anew {
                 done.push(Applied::new(entry, &one));
-            } else if facts.damaged {
+            } else if facts.kept.damaged {
                 done.push(Applied { is_void: true, ..Applied::new(entry, &one) });
             } else if let (Some(Bug::AppliedTwice), EntryContent::V3(request)) =
                 (facts.bug, &one.content)
@@ -120,9 +124,8 @@ impl Process {
             }
         }
         let members = state.cluster.members();
-        if let Some(other) = with_other_flags.filter(|other| other != members) {
-            return Err(format!("other flags: {id} restarts with {other:?}, and not {members:?}"));
-        }
+        let other = with_other_flags.as_ref().unwrap_or(members);
+        ensure!(other == members, "other flags: {id} restarts with {other:?}, not {members:?}");
         recovery.mend(&mut state).map_err(|error| error.to_string())?;
         let start = recovery.finish(&state, CATCHUP_ENTRIES);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
@@ -172,7 +175,7 @@ impl Process {
         };
         let terms = server::Terms {
             extension: timing.election_timeout,
-            checkpoint_interval: facts.lease_checkpoints.then_some(LEASE_CHECKPOINT_INTERVAL),
+            checkpoint_interval: facts.plan.lease_checkpoints.then_some(LEASE_CHECKPOINT_INTERVAL),
         };
         let (leases, renewals) = (lessor.leases.clone(), lessor.renewals.clone());
         let proposer =
@@ -189,18 +192,18 @@ impl Process {
             leases: keeper,
             tokens,
         };
-        let marker = facts.is_marked.then_some(LossCause::Outvoted);
+        let marker = facts.kept.is_marked.then_some(LossCause::Outvoted);
         let repair = Repair::new(MemberId(facts.id), false, marker, None);
         let compaction = server::Compaction::new(COMPACT_ROWS, Duration::ZERO, now);
         let peers = state.cluster.members().iter().map(|member| member.id);
         Process {
             ports: Ports {
                 conditions: Default::default(),
-                lost_entry: facts.lost_entry,
+                lost_entry: facts.kept.lost_entry,
                 peers: peers.filter(|id| *id != facts.id).collect(),
                 remotes: BTreeSet::new(),
                 engine,
-                is_marked: facts.is_marked,
+                is_marked: facts.kept.is_marked,
                 calls: Vec::new(),
                 snapped: 0,
                 disk: disk.clone(),
@@ -215,7 +218,7 @@ impl Process {
             new_leases: Box::new(new_leases),
             watches,
             disks: server::ClusterDisks::new(Arc::new(publishers.disk), now),
-            raft: server::RaftState::new(driver, facts.lost_entry, raft_links),
+            raft: server::RaftState::new(driver, facts.kept.lost_entry, raft_links),
             store: server::StoreState::new(state, store_links, repair, compaction),
             lifecycle: publishers.lifecycle,
             handle: raft,
@@ -233,14 +236,13 @@ impl Process {
 
     /// Starts the actors. A compaction that a crash has interrupted goes on.
     pub fn begin(&mut self) -> Result<(), String> {
-        if self.facts.damaged {
+        if self.facts.kept.damaged {
             self.store.replica.state.machine.give_up(BackendError("it is damaged".to_owned()));
             self.check_store()?;
         }
         self.store.resume_compaction(&mut self.ports);
-        for task in [Task::RaftTimer, Task::LeaseTimer(0)] {
-            self.runtime.post(task);
-        }
+        self.runtime.post(Task::RaftTimer);
+        self.runtime.post(Task::LeaseTimer(0));
         self.raft.start(&mut self.ports)
     }
 }
@@ -254,11 +256,8 @@ fn replay_with_other_flags<'a>(
     entries: impl Iterator<Item = &'a Entry> + Clone,
     facts: Facts,
 ) -> Result<Option<Members>, String> {
-    let mut changes = entries.clone().filter(|entry| Change::of(entry).is_some());
-    if changes
-        .next()
-        .is_none_or(|first| changes.last().unwrap_or(first).index > facts.applied_before)
-    {
+    let last_change = entries.clone().filter(|entry| Change::of(entry).is_some()).last();
+    if last_change.is_none_or(|change| change.index > facts.kept.applied) {
         return Ok(None);
     }
     let mut chance = TestRng::new(mix(facts.seed ^ facts.incarnation));

@@ -11,7 +11,7 @@ use rusd_base::ids::MemberId;
 use rusd_cluster::members::Member;
 use rusd_cluster::v2::{Image, Time};
 use rusd_mvcc::backend::Bucket;
-use rusd_mvcc::{CutOff, Look};
+use rusd_mvcc::{CompactionScan, RemovedVersions};
 use rusd_pb::raftpb::{Entry, Message, SnapshotMetadata};
 use rusd_raft::effect::{CommittedBatch, StoreWork};
 use rusd_state::apply::Machine;
@@ -45,12 +45,8 @@ pub struct Applied {
 
 impl Applied {
     pub(super) fn new(entry: &Entry, done: &AppliedEntry) -> Applied {
-        Applied {
-            entry: entry.clone(),
-            done: done.clone(),
-            hash: None,
-            is_void: done.result == Err(Error::Timeout),
-        }
+        let is_void = done.result == Err(Error::Timeout);
+        Applied { entry: entry.clone(), done: done.clone(), hash: None, is_void }
     }
 }
 
@@ -152,7 +148,7 @@ impl Process {
 
     fn snap_if_due(&mut self) {
         let is_due =
-            self.facts.snapshots && self.applied() >= self.ports.snapped + SNAPSHOT_ENTRIES;
+            self.facts.plan.snapshots && self.applied() >= self.ports.snapped + SNAPSHOT_ENTRIES;
         if is_due && !self.store.repair.is_under_way() && !self.store.replica.is_installing() {
             let state = self.copy().file;
             let (index, term, conf_state) = (state.index, state.term, self.members().conf_state());
@@ -169,7 +165,7 @@ impl StoreIo<State> for Ports {
             .post_after(delay.as_micros() as u64, Task::StoreEvent(StoreEvent::CompactionDue));
     }
 
-    fn scan(&mut self, _: CutOff, scan: Option<Look>) {
+    fn scan(&mut self, _: RemovedVersions, scan: Option<CompactionScan>) {
         let scanned = scan.map(|scan| StoreEvent::CompactionScanned(scan.run()));
         scanned.into_iter().for_each(|event| self.runtime.post(Task::StoreEvent(event)));
     }
@@ -184,9 +180,8 @@ impl StoreIo<State> for Ports {
 
     fn send_snapshot(&mut self, mut message: Message, tree: Image, state: &ReplicatedState) {
         if !self.dials(message.to) {
-            return self
-                .raft
-                .send(ToRaft::SnapStatus { to: MemberId(message.to), delivered: false });
+            let to = MemberId(message.to);
+            return self.raft.send(ToRaft::SnapStatus { to, delivered: false });
         }
         let without = (self.bug == Some(Bug::LeasesForgotten)).then_some(Bucket::Lease);
         let SnapshotMetadata { index, term, .. } = *message.get_snapshot().get_metadata();

@@ -129,11 +129,8 @@ impl World {
         let response = response.map_err(|error| format!("read of {key}: {error:?}"))?;
         let (leads, applied) = (process.status().is_leader, process.applied());
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
-        let mut found = None;
-        if let Some(kv) = response.kvs.first() {
-            let row = Row::parse(kv).map_err(|_| format!("row of {key}"))?;
-            found = Some((row.mod_revision, row.value.to_vec()));
-        }
+        let row = response.kvs.first().map(|kv| Row::parse(kv).expect("a row"));
+        let found = row.map(|row| (row.mod_revision, row.value.to_vec()));
         if self.plan.users {
             self.checks.permissions.told(applied, &name, key)?;
         }

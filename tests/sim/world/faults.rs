@@ -3,8 +3,7 @@
 use super::{Event, Node, World};
 use crate::bug::Bug;
 use crate::invariants::Check;
-use crate::member::{Facts, Process, THREADS, Task};
-use crate::plan::Plan;
+use crate::member::{Facts, Kept, Ports, Process, THREADS, Task};
 use rusd_base::ids::MemberId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +18,7 @@ const SLOW_LEADER_SAVE: (u64, u64) = (300_000, 2_500_000);
 
 impl World {
     pub(super) fn fault(&mut self) -> Check {
-        if self.safe || self.is_calm() {
+        if !self.has_faults() {
             return Ok(());
         }
         let next = self.chance.between(20_000, 1_500_000);
@@ -54,10 +53,7 @@ impl World {
         }
         match self.chance.below(13) {
             0 | 1 => self.crash(id),
-            2 => {
-                // All lose power at once.
-                ids.iter().for_each(|id| self.crash(*id));
-            }
+            2 => ids.iter().for_each(|id| self.crash(*id)),
             3 | 4 => {
                 let all = Vec::from_iter(ids.into_iter().chain(self.empty_host_addresses()));
                 self.net.change(&all, &mut self.chance);
@@ -95,7 +91,7 @@ impl World {
             10 if self.plan.jumps => {
                 let ahead = self.chance.below(JUMP_MAX);
                 self.node(id).clock.jump(ahead);
-                self.checks.leases.jumps(ahead);
+                self.checks.leases.jumped += ahead;
             }
             _ => {
                 let to = ids[self.chance.below(ids.len() as u64) as usize];
@@ -106,10 +102,8 @@ impl World {
     }
 
     pub(super) fn transfer(&mut self, from: u64, to: u64) -> Check {
-        let to = MemberId(to);
-        self.with(from, |process| {
-            process.handle.transfer_leadership(to).map_err(|e| e.text().into())
-        })
+        let transfer = |it: &mut Process| it.handle.transfer_leadership(MemberId(to));
+        self.with(from, |process| transfer(process).map_err(|error| error.text().into()))
     }
 
     /// A member loses power, and starts again after a while.
@@ -125,13 +119,12 @@ impl World {
         }
         self.count("crashes");
         self.say(|| format!("{id} loses power"));
-        let now = self.now;
         let node = self.nodes.get_mut(&id).expect("an id of ours");
-        node.disk.crash(now, &mut self.chance);
+        node.disk.crash(self.now, &mut self.chance);
         if self.bug == Some(Bug::MembersNotSecured) {
             // The store's record of a change would make up for the log's.
             node.engine.forget_flushes();
-            node.applied_before = 0;
+            node.kept.applied = 0;
         }
         node.engine = Arc::new(node.engine.after_crash(&mut self.chance));
         let pause = self.chance.between(100, longest);
@@ -144,10 +137,10 @@ impl World {
         let Some(process) = node.process.take() else { return false };
         // An engine that a start has made from a snapshot is not kept here, and so is lost whole.
         let is_kept = process.has_store() && Arc::ptr_eq(&process.ports.engine, &node.engine);
-        node.applied_before = if is_kept { process.applied() } else { 0 };
-        (node.lost_entry, node.incarnation) = (process.ports.lost_entry, node.incarnation + 1);
-        (node.is_marked, node.damaged) =
-            (process.ports.is_marked, node.damaged | process.ports.is_marked);
+        let Ports { lost_entry, is_marked, .. } = process.ports;
+        let applied = if is_kept { process.applied() } else { 0 };
+        node.kept = Kept { lost_entry, is_marked, applied, damaged: node.kept.damaged | is_marked };
+        node.incarnation += 1;
         (node.threads, node.paused_until) = Default::default();
         let calls = self.calls.iter().filter(|(_, (member, _))| *member == id);
         for op in Vec::from_iter(calls.map(|(op, _)| *op)) {
@@ -168,28 +161,12 @@ impl World {
             self.after(away, Event::Start(id));
             return Ok(());
         }
-        let mut remotes = BTreeSet::new();
-        if !node.joined {
-            let Some(others) = self.join(id) else { return Ok(()) };
-            remotes = others;
-        }
+        let remotes = if node.joined { Some(BTreeSet::new()) } else { self.join(id) };
+        let Some(remotes) = remotes else { return Ok(()) };
         self.node(id).joined = true;
-        let (Plan { snapshots, ties, lease_checkpoints, .. }, node) = (self.plan, &self.nodes[&id]);
-        let Node { incarnation, damaged, is_marked, applied_before, lost_entry, .. } = *node;
-        let (seed, bug) = (self.seed, self.bug);
-        let facts = Facts {
-            id,
-            seed,
-            incarnation,
-            snapshots,
-            ties,
-            lease_checkpoints,
-            lost_entry,
-            damaged,
-            is_marked,
-            applied_before,
-            bug,
-        };
+        let (World { seed, plan, bug, .. }, node) = (&*self, &self.nodes[&id]);
+        let Node { incarnation, kept, .. } = *node;
+        let facts = Facts { id, seed: *seed, incarnation, plan: *plan, kept, bug: *bug };
         let (process, done) =
             Process::start(&node.disk, &node.engine, facts, remotes, self.clock(id))?;
         let (applied, members) = (process.applied(), process.members().conf_state());
@@ -199,9 +176,7 @@ impl World {
         self.say(|| format!("{id} starts at {applied} with {members:?}"));
         self.node(id).process = Some(process);
         self.note(applied);
-        for one in done {
-            self.in_history(id, &one)?;
-        }
+        done.iter().try_for_each(|one| self.in_history(id, one))?;
         self.checks.members.begins(id, applied, &members)?;
         self.checks.durable.starts(id, applied);
         self.with(id, Process::begin)?;
@@ -212,8 +187,7 @@ impl World {
         self.safe = true;
         self.say(|| "everything heals".to_owned());
         self.net.heal();
-        let ids: Vec<u64> = self.nodes.keys().copied().collect();
-        for id in ids {
+        for id in self.ids() {
             let node = self.node(id);
             (node.slow_disk, node.saves_fail_until, node.out_of_space_until) = (false, 0, 0);
             node.save_delay = 0;

@@ -14,12 +14,14 @@ impl World {
         let News { done, installed, caught_up } = news;
         let planted = self.process(id).and_then(|process| Some((id, process.planted?, self.now)));
         self.planted = self.planted.or(planted);
-        for one in &caught_up {
-            self.in_history(id, one)?;
-        }
+        caught_up.iter().try_for_each(|one| self.in_history(id, one))?;
         if let Some((index, hash)) = installed {
             self.count("installed");
-            self.replaced(id);
+            let node = self.node(id);
+            if let (true, Some(process)) = (std::mem::take(&mut node.kept.damaged), &node.process) {
+                // No crash brings the damaged store back.
+                node.engine = process.ports.engine.clone();
+            }
             self.checks.durable.starts(id, index);
             if hash != 0 && index % HASHED == 0 {
                 self.checks.machines.has(id, index, hash)?;
@@ -42,7 +44,7 @@ impl World {
         let Applied { entry, done, hash, is_void: false } = one else { return Ok(()) };
         let index = entry.index;
         let content = u64::from(crc32c::crc32c(&entry.data)) << 8 | entry.entry_type as u64;
-        let first = self.checks.log.applied(id, index, entry.term, content)?;
+        let first = self.checks.log.applied(id, index, (entry.term, content))?;
         let answer = crc32c::crc32c(format!("{:?}", done.result).as_bytes());
         self.note(index ^ u64::from(answer) << 32);
         self.checks.machines.applied(id, index, answer, hash.filter(|hash| *hash != 0))?;
@@ -82,12 +84,10 @@ impl World {
                     self.checks.reads.changed(&key, *revision, value);
                     self.checks.watches.changed(*revision, event.key.to_vec());
                 }
-                Ok(())
             }
             Effect::Lease(Change::Granted { id, ttl }) => {
                 self.say(|| format!("lease {} is granted for {ttl} s", id.0));
                 self.checks.leases.granted(id.0, *ttl, self.now);
-                Ok(())
             }
             Effect::Lease(Change::Revoked { id }) => {
                 // The IDs that members draw begin with their own.
@@ -97,9 +97,10 @@ impl World {
                 if expired {
                     self.checks.leases.expired_by(id.0, term, self.now)?;
                 }
-                self.checks.leases.revoked(id.0, self.now, expired)
+                self.checks.leases.revoked(id.0, self.now, expired)?;
             }
-            _ => Ok(()),
+            _ => {}
         }
+        Ok(())
     }
 }

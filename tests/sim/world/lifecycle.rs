@@ -58,11 +58,8 @@ impl World {
         }
         for (id, process) in self.nodes.keys().filter_map(|id| Some((*id, self.process(*id)?))) {
             let known = process.state().disk.status();
-            if **known
-                != DiskStatus::of(process.members(), MemberId(id), |of| self.disk_state(of.0))
-            {
-                return Err(format!("full disks: {id} is wrong about them: {known:?}"));
-            }
+            let real = DiskStatus::of(process.members(), MemberId(id), |of| self.disk_state(of.0));
+            ensure!(**known == real, "full disks: {id} is wrong about them: {known:?}");
         }
         self.leader().map(drop).ok_or_else(|| "full disks: no member leads".to_owned())
     }
@@ -80,20 +77,17 @@ impl World {
 
     /// The newest leader.
     pub(super) fn leader(&self) -> Option<u64> {
-        let standings = self.nodes.keys().filter_map(|id| Some((self.process(*id)?.status(), *id)));
-        let leaders = standings.filter(|(standing, _)| standing.is_leader);
-        leaders.max_by_key(|(standing, _)| standing.term).map(|(_, id)| id)
+        let statuses = self.nodes.keys().filter_map(|id| Some((self.process(*id)?.status(), *id)));
+        let leaders = statuses.filter(|(status, _)| status.is_leader);
+        leaders.max_by_key(|(status, _)| status.term).map(|(_, id)| id)
     }
 
     /// A follower's log loses its end, and the leader's next heartbeat proves that. Without the
     /// proof, or with a second such member, nothing could keep Raft safe.
     fn roll_back(&mut self, id: u64, ids: &[u64]) -> Check {
         let is_sound = |id: &u64| {
-            let node = &self.nodes[id];
-            node.process
-                .as_ref()
-                .map_or(node.lost_entry, |process| process.ports.lost_entry)
-                .is_none()
+            let kept = self.nodes[id].kept.lost_entry;
+            self.process(*id).map_or(kept, |process| process.ports.lost_entry).is_none()
         };
         let Some(from) = self.leader().filter(|leader| *leader != id) else { return Ok(()) };
         let (Some(leader), Some(follower)) = (self.process(from), self.process(id)) else {
@@ -113,7 +107,7 @@ impl World {
             return Ok(());
         }
         node.disk.forget_promise();
-        (node.engine, node.applied_before) = (Arc::default(), 0);
+        (node.engine, node.kept.applied) = (Arc::default(), 0);
         // A member that forgets the proof could not be told from a sound one.
         self.rolled_back = self.bug.is_some();
         self.say(|| format!("the log of {id} is rolled back to {}", log.last_index));

@@ -20,12 +20,11 @@ use crate::clients::{CLIENTS, Clients};
 use crate::clock::Clock;
 use crate::disk::{Disk, Engine, State};
 use crate::invariants::{Check, Invariants};
-use crate::member::{Process, THREADS, Task, Thread, found};
+use crate::member::{Kept, Process, THREADS, Task, Thread, found};
 use crate::net::Net;
 use crate::plan::Plan;
 use rusd::simulation::{ToRaft, Watching};
 use rusd_pb::raftpb::{ConfState, Message};
-use rusd_raft::node::Acknowledged;
 use rusd_testkit::{TestRng, mix};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -84,20 +83,13 @@ struct Node {
     slow_disk: bool,
     /// Microseconds that every save takes in addition.
     save_delay: u64,
-    /// Its store cannot be read.
-    damaged: bool,
-    /// That is because it has diverged.
-    is_marked: bool,
-    /// What its store had applied at the end of its last life; 0 if it had none.
-    applied_before: u64,
+    kept: Kept,
     /// No save succeeds until then.
     saves_fail_until: u64,
     /// Its disk has no free space until then, beyond what its log has reserved.
     out_of_space_until: u64,
     /// Meanwhile, that reserve is used up too.
     is_exhausted: bool,
-    /// The marker of a log that has lost entries.
-    lost_entry: Option<Acknowledged>,
     clock: Clock,
     /// It has begun a log; until then it has to ask others who the members are.
     joined: bool,
@@ -159,32 +151,27 @@ pub struct World {
 
 /// Runs a seed to its end, or to a violation.
 pub fn run(seed: u64, bug: Option<Bug>) -> Report {
-    play(World::new(seed, bug))
+    play(seed, bug, false)
 }
 
-/// The same, and tells what happens.
-pub fn narrate(seed: u64, bug: Option<Bug>) -> Report {
-    play(World { loud: true, ..World::new(seed, bug) })
-}
-
-fn play(mut world: World) -> Report {
+/// The same. If `loud`, it tells what happens.
+pub fn play(seed: u64, bug: Option<Bug>, loud: bool) -> Report {
+    let mut world = World { loud, ..World::new(seed, bug) };
     // The handles make timeouts, which need a runtime. Nothing drives it, so none ever fires.
     let tokio = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let _context = tokio.enter();
     let violation = world.run().err();
     let World { trace, mut counts, checks, .. } = world;
-    let ((configurations, removed), (permitted, refused)) =
-        (checks.members.count(), checks.permissions.count());
     counts.extend([
-        ("terms", checks.elections.count()),
+        ("terms", checks.elections.leaders.len()),
         ("writes", checks.writes.count),
         ("reads", checks.reads.count),
         ("events", checks.watches.count),
         ("expired", checks.leases.expired),
-        ("configurations", configurations),
-        ("removed", removed),
-        ("permitted", permitted),
-        ("refused", refused),
+        ("configurations", checks.members.all.len()),
+        ("removed", checks.members.left.len()),
+        ("permitted", checks.permissions.checked),
+        ("refused", checks.permissions.refused),
     ]);
     Report { trace, counts, violation }
 }
@@ -250,8 +237,7 @@ impl World {
         if self.plan.wipes {
             self.create_hosts();
         }
-        let ids: Vec<u64> = self.nodes.keys().copied().collect();
-        for id in ids {
+        for id in self.ids() {
             let first = self.chance.below(if self.plan.ties { TICK / 10 } else { TICK });
             self.after(first, Event::Start(id));
             self.after(first, Event::Tick(id));
@@ -263,7 +249,7 @@ impl World {
             self.after(2_000, Event::Watch(watcher));
         }
         self.after(500_000, Event::Fault);
-        if self.plan.churn && !self.is_calm() {
+        if self.plan.churn && self.has_faults() {
             self.after(600_000, Event::Operate);
         }
         self.until(UNSAFE_PHASE)?;
@@ -295,13 +281,9 @@ impl World {
             Event::Tick(id) => self.tick(id)?,
             Event::Deliver(message) => self.deliver(message),
             Event::Receive(message, state, sender) => self.receive(message, *state, sender),
-            Event::Post(id, incarnation, task) if self.is_in(id, incarnation) => {
-                self.post(id, *task)
-            }
-            Event::Run(id, incarnation, thread) if self.is_in(id, incarnation) => {
-                self.run_next(id, thread)?
-            }
-            Event::Post(..) | Event::Run(..) => {}
+            Event::Post(id, life, _) | Event::Run(id, life, _) if !self.is_in(id, life) => {}
+            Event::Post(id, _, task) => self.post(id, *task),
+            Event::Run(id, _, thread) => self.run_next(id, thread)?,
             Event::Client(client) => self.client(client)?,
             Event::Timeout(op) => self.finish(op, None),
             Event::Fault => self.fault()?,
@@ -340,6 +322,15 @@ impl World {
         self.nodes.get(&id)?.process.as_ref()
     }
 
+    fn ids(&self) -> Vec<u64> {
+        self.nodes.keys().copied().collect()
+    }
+
+    /// Whether random faults occur now: not at the end, nor beside a planted difference.
+    fn has_faults(&self) -> bool {
+        !self.safe && !self.bug.is_some_and(Bug::plants_difference)
+    }
+
     fn node(&mut self, id: u64) -> &mut Node {
         self.nodes.get_mut(&id).expect("an ID of ours")
     }
@@ -376,7 +367,7 @@ impl World {
 
     /// Everybody has caught up, and nothing is missing.
     fn end(&mut self) -> Check {
-        let newest = self.checks.log.newest().0;
+        let newest = self.checks.log.newest_before(u64::MAX).0;
         let ConfState { voters, learners, .. } = self.checks.members.newest().1;
         let members: BTreeSet<u64> = voters.into_iter().chain(learners).collect();
         self.checks.leases.end()?;
@@ -384,42 +375,23 @@ impl World {
         for (id, node) in &mut self.nodes {
             if !members.contains(id) {
                 // One whose members have all gone is told by nobody.
-                let told = |peer: &u64| members.contains(peer);
-                if node.process.as_ref().is_some_and(|process| process.ports.peers.iter().any(told))
-                {
-                    return Err(format!("liveness: {id} was removed and goes on"));
-                }
+                let mut peers = node.process.iter().flat_map(|process| &process.ports.peers);
+                ensure!(!peers.any(|it| members.contains(it)), "liveness: {id} goes on removed");
                 continue;
             }
             let process = node.process.as_mut().ok_or_else(|| format!("liveness: {id} is down"))?;
-            if process.applied() != newest {
-                return Err(format!(
-                    "liveness: {id} has applied {}, the log has {newest}; {:?}",
-                    process.applied(),
-                    process.status()
-                ));
-            }
+            let (applied, status) = (process.applied(), process.status());
+            ensure!(applied == newest, "liveness: {id} has {applied} of {newest}; {status:?}");
             let others = process.members().iter().map(|it| it.id).filter(|other| other != id);
-            if process.ports.peers != others.collect() {
-                return Err(format!("liveness: {id} dials {:?}", process.ports.peers));
-            }
-            if !process.has_store() {
-                return Err(format!("liveness: {id} has no store"));
-            }
+            ensure!(process.ports.peers == others.collect(), "liveness: {id} dials others");
+            ensure!(process.has_store(), "liveness: {id} has no store");
+            ensure!(process.lessor.leases.granted().is_empty(), "leases: {id} still has some");
             hashes.insert(process.hash());
-            if !process.lessor.leases.granted().is_empty() {
-                return Err(format!("leases: {id} has some that should be gone"));
-            }
         }
-        if self.planted.is_some() && !self.counts.contains_key("installed") {
-            return Err("agreement: the store that is wrong was not exchanged".to_owned());
-        }
-        if hashes.len() > 1 {
-            return Err("machine: rows differ in the end".to_owned());
-        }
-        if !self.clients.answered_at_rest {
-            return Err("liveness: nobody was answered after the faults".to_owned());
-        }
+        let is_repaired = self.planted.is_none() || self.counts.contains_key("installed");
+        ensure!(is_repaired, "agreement: the store that is wrong was not replaced");
+        ensure!(hashes.len() <= 1, "machine: rows differ in the end");
+        ensure!(self.clients.answered_at_rest, "liveness: nobody was answered after the faults");
         self.checks.watches.end(WATCHERS)
     }
 }

@@ -2,7 +2,6 @@
 
 use super::members::DONORS;
 use super::{TICK, World};
-use crate::bug::Bug;
 use crate::disk::State;
 use crate::invariants::Check;
 use crate::member::{PeerCall, Process, Thread};
@@ -21,12 +20,9 @@ const TOLD_WITHIN: u64 = 1_000_000;
 /// For how long after a planted difference no donor offers a store.
 const NO_DONOR_FOR: u64 = 3_000_000;
 
-impl World {
-    /// Nothing goes wrong but the difference that is planted.
-    pub(super) fn is_calm(&self) -> bool {
-        self.bug.is_some_and(Bug::plants_difference)
-    }
+type Responses = Vec<RepairEvent<State>>;
 
+impl World {
     fn process_mut(&mut self, id: u64) -> Option<&mut Process> {
         self.nodes.get_mut(&id)?.process.as_mut()
     }
@@ -39,11 +35,11 @@ impl World {
             let node = self.nodes.get_mut(&id).expect("an id of ours");
             node.disk.cut(&mut self.chance);
             // An engine that is ahead of the log would give the cut away.
-            (node.engine, node.applied_before) = (Arc::default(), 0);
-        } else if self.nodes.values().all(|node| node.gone || !node.damaged) && self.has_copy(id) {
+            (node.engine, node.kept.applied) = (Arc::default(), 0);
+        } else if self.nodes.values().all(|it| it.gone || !it.kept.damaged) && self.has_copy(id) {
             self.say(|| format!("the store of {id} is damaged"));
             let node = self.nodes.get_mut(&id).expect("an id of ours");
-            node.damaged = node.joined;
+            node.kept.damaged = node.joined;
             if let Some(engine) = node.process.as_ref().map(|process| &process.ports.engine) {
                 let error = if self.chance.one_in(3) { &engine.bad_page } else { &engine.failure };
                 error.get_or_init(|| BackendError("a checksum differs".to_owned()));
@@ -97,17 +93,12 @@ impl World {
         self.process_mut(peer).filter(|_| responds)
     }
 
-    fn respond(
-        &mut self,
-        id: u64,
-        call: RepairEffect<State>,
-    ) -> Result<Vec<RepairEvent<State>>, String> {
+    fn respond(&mut self, id: u64, call: RepairEffect<State>) -> Result<Responses, String> {
         let is_withheld = self.planted.is_some_and(|(_, _, at)| self.now < at + NO_DONOR_FOR);
         Ok(match call {
             RepairEffect::CompareHistory(donor) => {
-                vec![RepairEvent::HistoryCompared(
-                    self.responder(id, donor.id).map(|_| Verdict::Same),
-                )]
+                let verdict = self.responder(id, donor.id).map(|_| Verdict::Same);
+                vec![RepairEvent::HistoryCompared(verdict)]
             }
             RepairEffect::Fetch { donor, index_min } => {
                 let donor = self.responder(id, donor.id).filter(|_| !is_withheld);
@@ -118,11 +109,10 @@ impl World {
             }
             RepairEffect::Salvage { .. } => {
                 let process = self.process_mut(id).expect("it is awake");
-                let has_bad_page = process.has_store() && process.machine().flaw().is_some();
+                let has_bad_page = process.has_store() && process.machine().bad_page().is_some();
                 if process.may_be_read() && !has_bad_page {
-                    return Ok(vec![RepairEvent::Salvaged(Err(SalvageFailure::Impossible(
-                        String::new(),
-                    )))]);
+                    let failure = SalvageFailure::Impossible(String::new());
+                    return Ok(vec![RepairEvent::Salvaged(Err(failure))]);
                 }
                 let copy = process.copy();
                 self.count("salvaged");
@@ -130,9 +120,8 @@ impl World {
             }
             RepairEffect::Verify { voters, copied_at } => {
                 let is_equal = voters.iter().find_map(|voter| self.has_equal_hash(id, voter.id));
-                if is_equal == Some(false) && self.bug.is_none() && self.has_keys(id) {
-                    return Err(format!("false alarm: the copy of {id} differs"));
-                }
+                let differs = is_equal == Some(false) && self.bug.is_none() && self.has_keys(id);
+                ensure!(!differs, "false alarm: the copy of {id} differs");
                 vec![RepairEvent::Verified { copied_at, is_equal }]
             }
             _ => unreachable!("the member runs the others itself"),
@@ -170,22 +159,12 @@ impl World {
                     self.nodes[&id].engine.flush().map_err(|error| error.0)?;
                     self.crash(id);
                 }
-                match self.now - at {
-                    0..=TOLD_WITHIN => Ok(()),
-                    late => Err(format!("agreement: {id} is told after {late} µs")),
-                }
+                ensure!(self.now - at <= TOLD_WITHIN, "agreement: {id} is told too late");
+                Ok(())
             }
             // What other mistakes come to is for the other invariants to say.
-            _ if self.bug.is_some() && !self.is_calm() => Ok(()),
+            _ if self.bug.is_some_and(|bug| !bug.plants_difference()) => Ok(()),
             _ => Err(format!("false alarm: {id} finds {finding:?}")),
-        }
-    }
-
-    /// A member has another store, which a crash does not take back.
-    pub(super) fn replaced(&mut self, id: u64) {
-        let node = self.nodes.get_mut(&id).expect("an id of ours");
-        if let (true, Some(process)) = (std::mem::take(&mut node.damaged), &node.process) {
-            node.engine = process.ports.engine.clone();
         }
     }
 }

@@ -121,7 +121,7 @@ impl World {
         }
     }
 
-    fn probe(&mut self, host: u64, mut round: Vec<SeedState>) -> Result<Next, String> {
+    fn probe(&mut self, host: u64, mut round: Vec<SeedState>) -> Next {
         if let Some(seed) = self.hosts.keys().filter(|it| **it != host).nth(round.len()) {
             let response = self.respond_to_probe(*seed);
             let arrived = response.and_then(|(from, it)| Some((self.latency(host, from)?, it)));
@@ -143,10 +143,8 @@ impl World {
                 self.begin_member(host, 1, node);
             }
             ProbeOutcome::Found => self.check_second_founding()?,
-            ProbeOutcome::Join(cluster, _) if cluster != CLUSTER => {
-                return Err(format!("self-join: host {host} joins a foreign cluster"));
-            }
-            ProbeOutcome::Join(_, contacts) => {
+            ProbeOutcome::Join(cluster, contacts) => {
+                ensure!(cluster == CLUSTER, "self-join: host {host} joins a foreign cluster");
                 let up = contacts.iter().map(|it| it.id).filter(|id| self.is_awake(*id));
                 if let Some(at) = self.any_of(&Vec::from_iter(up)) {
                     return self.call_from_host(host, at, JoinCall::List, None);
@@ -156,13 +154,7 @@ impl World {
         Ok(None)
     }
 
-    fn on_response(
-        &mut self,
-        host: u64,
-        at: u64,
-        call: JoinCall,
-        listed: &[Member],
-    ) -> Result<Next, String> {
+    fn on_response(&mut self, host: u64, at: u64, call: JoinCall, listed: &[Member]) -> Next {
         self.check_copies(listed)?;
         let own = self.empty_member(host).expect("it has called");
         let change = match call {
@@ -186,23 +178,15 @@ impl World {
         let reach = |id| self.reach(at, id);
         let (rule, call, change) = match change {
             JoinChange::Remove(id) => {
-                if self.nodes.get(&id.0).is_some_and(|node| !node.gone) {
-                    return Err(format!("self-join: host {host} removes {id}, which has data"));
-                }
-                (
-                    reconfig::may_remove(table, id, reach),
-                    JoinCall::Remove,
-                    members::remove_change(id),
-                )
+                ensure!(!self.has_data(id.0), "self-join: host {host} removes {id} with its data");
+                let rule = reconfig::may_remove(table, id, reach);
+                (rule, JoinCall::Remove, members::remove_change(id))
             }
             JoinChange::AddLearner => {
                 let (id, peer_urls) = (self.newest_member, vec![url(host)]);
                 let learner = Member { id, peer_urls, is_learner: true, ..Member::default() };
-                (
-                    reconfig::may_add(table, true, reach),
-                    JoinCall::Add(id),
-                    members::add_change(&learner),
-                )
+                let rule = reconfig::may_add(table, true, reach);
+                (rule, JoinCall::Add(id), members::add_change(&learner))
             }
         };
         if self.allows(rule) { self.call_from_host(host, at, call, Some(change)) } else { Ok(None) }
@@ -214,7 +198,7 @@ impl World {
         at: u64,
         call: JoinCall,
         change: Option<ConfChange>,
-    ) -> Result<Next, String> {
+    ) -> Next {
         if !self.net.connects(HOST_ADDRESSES + host, at) {
             return Ok(None);
         }
@@ -270,5 +254,5 @@ impl World {
     }
 }
 
-/// A step and the delay before it. `None` if the attempt is over.
-type Next = Option<(u64, JoinStep)>;
+/// A step and the delay before it, or `None` if the attempt is over; or a violation.
+type Next = Result<Option<(u64, JoinStep)>, String>;

@@ -80,9 +80,8 @@ impl World {
             let Ok(change) = copy.next_change(listed) else { continue };
             let state = self.respond_to_probe(*host).map(|(_, state)| state);
             let state = state.unwrap_or(SeedState::Silent(String::new()));
-            if copy.check_own_urls(&[state], Some(change)).is_ok() {
-                return Err(format!("self-join: a copy of host {host} removes {id}"));
-            }
+            let is_allowed = copy.check_own_urls(&[state], Some(change)).is_ok();
+            ensure!(!is_allowed, "self-join: a copy of host {host} removes {id}");
         }
         Ok(())
     }

@@ -49,7 +49,7 @@ impl World {
                 self.after(delay, Event::Run(id, incarnation, thread));
             }
             (None, Task::Send(message)) => {
-                if !self.safe && !self.is_calm() {
+                if self.has_faults() {
                     self.disturb_election(&message);
                 }
                 for delay in self.net.arrivals(id, message.to, &mut self.chance) {
@@ -58,9 +58,7 @@ impl World {
             }
             (None, Task::SendSnapshot(message, state)) => {
                 match self.net.arrivals(id, message.to, &mut self.chance).first() {
-                    Some(delay) => {
-                        self.after(delay * 3, Event::Receive(message, state, incarnation))
-                    }
+                    Some(it) => self.after(it * 3, Event::Receive(message, state, incarnation)),
                     None => self.report_snapshot(&message, incarnation, false),
                 }
             }
@@ -94,9 +92,7 @@ impl World {
             self.checks.members.leaves(id, self.now);
             if self.bug == Some(Bug::MembersNotSecured) && !self.safe {
                 // The worst moment for a power cut, which chance finds once in thousands of seeds.
-                for member in Vec::from_iter(self.nodes.keys().copied()) {
-                    self.after(1, Event::Crash(member));
-                }
+                self.ids().into_iter().for_each(|member| self.after(1, Event::Crash(member)));
             }
         }
         let is_exchange = matches!(task, Task::StoreOpened(..));
@@ -135,14 +131,11 @@ impl World {
             }
             if delay == 0 { self.post(id, task) } else { self.post_after(delay, id, task) }
         }
+        let is_behind = result.as_ref().is_err_and(|error| error.contains(LOG_BEHIND));
         match result {
             Err(error) if error == SAVE_FAILED => self.crash(id),
-            Err(error) if self.plan.lifecycle && error.contains(LOG_BEHIND) => {
-                self.exit_behind(id)?
-            }
-            Err(error) if self.bug == Some(Bug::WithoutSelfJoin) && error.contains(LOG_BEHIND) => {
-                self.crash(id)
-            }
+            Err(_) if is_behind && self.plan.lifecycle => self.exit_behind(id)?,
+            Err(_) if is_behind && self.bug == Some(Bug::WithoutSelfJoin) => self.crash(id),
             Ok(_) if after.is_leader && (!before.is_leader || before.term != after.term) => {
                 return self.elected(id, after.term, last_entry).and(result);
             }
@@ -169,7 +162,7 @@ impl World {
     fn elected(&mut self, id: u64, term: u64, last_entry: (u64, u64)) -> Check {
         self.say(|| format!("{id} leads in term {term}"));
         self.checks.members.leads(id)?;
-        if !self.safe && !self.is_calm() && self.chance.one_in(LEADERS_PER_CRASH) {
+        if self.has_faults() && self.chance.one_in(LEADERS_PER_CRASH) {
             let pause = self.chance.between(20, 5_000);
             self.after(pause, Event::Crash(id));
         }
@@ -181,7 +174,7 @@ impl World {
         let to = message.to;
         self.note(u64::from(message.msg_type as u32) ^ message.index << 8);
         if self.process(to).is_some() && !self.is_removed(message.from, to) {
-            if !self.safe && !self.is_calm() {
+            if self.has_faults() {
                 self.disturb_catching_up(&message);
                 self.disturb_reads(&message);
             }
@@ -192,8 +185,7 @@ impl World {
     /// The worst moment for a vote to be forgotten: who has given it loses power, and nobody else
     /// hears of whom it has made the leader.
     fn disturb_election(&mut self, message: &Message) {
-        let (from, to) = (message.from, message.to);
-        let ids: Vec<u64> = self.nodes.keys().copied().collect();
+        let (from, to, ids) = (message.from, message.to, self.ids());
         match message.get_msg_type() {
             MessageType::MsgRequestVote if self.chance.one_in(CANDIDATES_PER_CUT) => {
                 self.net.mute(from, &ids, Some(to));

@@ -35,8 +35,8 @@ impl World {
                         self.checks.watches.gets(watcher, &Vec::from_iter(events))?;
                     }
                 }
-                Notice::Progress { revision, .. } => {
-                    self.checks.watches.progress(watcher, revision)?
+                Notice::Progress { revision: at, .. } => {
+                    self.checks.watches.progress(watcher, at)?
                 }
                 Notice::Compacted { compact_revision, .. } => {
                     self.checks.watches.skip(watcher, compact_revision);

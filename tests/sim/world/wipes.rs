@@ -39,7 +39,7 @@ impl World {
         }
     }
 
-    fn has_data(&self, id: u64) -> bool {
+    pub(super) fn has_data(&self, id: u64) -> bool {
         self.nodes.get(&id).is_some_and(|node| !node.gone)
     }
 
@@ -75,21 +75,17 @@ impl World {
         let node = self.node(id);
         *node = Node { joined: true, incarnation: node.incarnation, ..Node::default() };
         found(&node.disk, founders);
-        for other in 1..=founders {
-            self.crash(other);
-        }
+        (1..=founders).for_each(|other| self.crash(other));
         self.after(1, Event::Start(id));
     }
 
     /// A second cluster is right only if no volume has data, and no minority of the volumes took
     /// acknowledged writes with it. It is not simulated: the invariants are those of one history.
     pub(super) fn check_second_founding(&mut self) -> Check {
-        if let Some(id) = self.nodes.keys().find(|id| self.has_data(**id)) {
-            return Err(format!("second cluster: it is founded although {id} has data"));
-        }
-        if self.checks.writes.count > 0 && self.nodes.len() <= self.hosts.len() / 2 {
-            return Err("lost write: a second cluster follows the loss of a minority".to_owned());
-        }
+        let intact = self.nodes.keys().find(|id| self.has_data(**id));
+        ensure!(intact.is_none(), "second cluster: it is founded although {intact:?} has data");
+        let is_loss = self.checks.writes.count > 0 && self.nodes.len() <= self.hosts.len() / 2;
+        ensure!(!is_loss, "lost write: a second cluster follows the loss of a minority");
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::bootstrap::bootstrap;
-use crate::effect::RaftEffect;
+use crate::effect::{RaftEffect, WalWrite};
 use crate::ready::ReadyOutput;
 use raft::Storage as _;
 use rusd_cluster::members::{Member, Members};
@@ -55,7 +55,7 @@ impl Outside {
     pub(crate) fn io<W, R>(&mut self, effect: &RaftEffect<W, R>) -> Option<u64> {
         match effect {
             RaftEffect::Send(messages) => self.mail.extend_from_slice(messages),
-            RaftEffect::Append { ready, hard_state, .. } => {
+            RaftEffect::Append(WalWrite { ready, hard_state, .. }) => {
                 self.saved.push(*ready);
                 self.committed = hard_state.map_or(self.committed, |state| state.commit);
                 return (!self.stalls).then_some(*ready);
@@ -94,6 +94,17 @@ pub(crate) fn run(node: &mut Driver<NoArchive>, outside: &mut Outside) -> ReadyO
         all.snapshot = turn.snapshot.or(all.snapshot);
     }
     all
+}
+
+/// The messages that a node sends while it does all that.
+fn sent(node: &mut Driver<NoArchive>) -> Vec<Message> {
+    let mut outside = Outside::default();
+    run(node, &mut outside);
+    outside.mail
+}
+
+pub(crate) fn message(kind: MessageType, from: u64, to: u64, term: u64) -> Message {
+    Message { msg_type: kind as i32, from, to, term, ..Message::default() }
 }
 
 fn deliver(nodes: &mut [Driver<NoArchive>], mail: Vec<Message>) {
@@ -232,20 +243,9 @@ fn a_commit_index_waits_for_what_it_commits() {
     let mut nodes = led(3);
     let (last, term) = nodes[1].last_entry();
     let entry = |index| Entry { index, term, ..Entry::default() };
-    let from_leader = |kind: MessageType| Message {
-        msg_type: kind as i32,
-        from: 1,
-        to: 2,
-        term,
-        log_term: term,
-        index: last,
-        ..Message::default()
-    };
-    let append = Message {
-        commit: last + 2,
-        entries: vec![entry(last + 1), entry(last + 2)],
-        ..from_leader(MessageType::MsgAppend)
-    };
+    let from_leader = |kind| Message { log_term: term, index: last, ..message(kind, 1, 2, term) };
+    let entries = vec![entry(last + 1), entry(last + 2)];
+    let append = Message { commit: last + 2, entries, ..from_leader(MessageType::MsgAppend) };
     let conf_state = nodes[0].raw.store().initial_state().unwrap().conf_state;
     let metadata = SnapshotMetadata { conf_state: Some(conf_state), index: last + 50, term };
     let snapshot = Snapshot { metadata: Some(metadata), ..Snapshot::default() };
@@ -314,11 +314,6 @@ fn a_leader_that_is_removed_goes_on_and_commits_nothing() {
 #[test]
 fn a_repeated_read_context_lets_no_old_heartbeat_confirm_a_later_read() {
     let mut nodes = led(3);
-    let sent = |node: &mut Driver<NoArchive>| {
-        let mut outside = Outside::default();
-        run(node, &mut outside);
-        outside.mail
-    };
     nodes[1].read_index(7);
     let request = sent(&mut nodes[1]);
     deliver(&mut nodes, request.clone());
@@ -342,37 +337,26 @@ fn a_leader_that_is_removed_from_two_answers_no_read() {
     settle(&mut nodes);
     nodes[0].apply_conf_change(&Change::V1(change)).unwrap();
     nodes[1].read_index(7);
-    let mut answers = 0;
-    for _ in 0..5 {
+    for at in [1, 0, 1, 0, 1] {
         let mut outside = Outside::default();
-        answers += run(&mut nodes[1], &mut outside).read_states.len();
-        outside.mail.drain(..).for_each(|message| nodes[0].step(message).unwrap());
-        run(&mut nodes[0], &mut outside);
-        outside.mail.drain(..).for_each(|message| nodes[1].step(message).unwrap());
+        assert_eq!(run(&mut nodes[at], &mut outside).read_states, []);
+        deliver(&mut nodes, outside.mail);
     }
-    assert_eq!(answers, 0);
 }
 
 /// The disk of one does not finish: it answers heartbeats, and counts for no entry until it
 /// does.
 #[test]
 fn what_a_disk_has_not_finished_is_not_said_and_all_else_is() {
-    let mut nodes = led(3);
+    let (mut nodes, mut stalled) = (led(3), Outside { stalls: true, ..Outside::default() });
     nodes[0].propose(vec!["x".into()]).unwrap();
-    let mut outside = Outside::default();
-    run(&mut nodes[0], &mut outside);
-    let to_second = |message: &Message| message.to == 2;
-    let sent: Vec<Message> = outside.mail.into_iter().filter(to_second).collect();
-    let mut stalled = Outside { stalls: true, ..Outside::default() };
-    deliver(&mut nodes, sent);
-    run(&mut nodes[1], &mut stalled);
-    assert!(stalled.mail.is_empty(), "{:?}", stalled.mail);
-    nodes[0].tick();
-    let mut outside = Outside::default();
-    run(&mut nodes[0], &mut outside);
-    let sent: Vec<Message> = outside.mail.into_iter().filter(to_second).collect();
-    deliver(&mut nodes, sent);
-    run(&mut nodes[1], &mut stalled);
+    for _ in ["the append", "a heartbeat"] {
+        assert!(stalled.mail.is_empty(), "{:?}", stalled.mail);
+        let mail = sent(&mut nodes[0]);
+        deliver(&mut nodes, mail);
+        run(&mut nodes[1], &mut stalled);
+        nodes[0].tick();
+    }
     let kinds = |mail: &[Message]| mail.iter().map(Message::get_msg_type).collect::<Vec<_>>();
     assert_eq!(kinds(&stalled.mail), [MessageType::MsgHeartbeatResponse]);
     stalled.mail.clear();
@@ -432,20 +416,11 @@ fn a_leader_whose_port_refuses_is_not_waited_for() {
     let mut ticks = 0;
     while !nodes[1].status().is_leader {
         ticks += 1;
-        let mut outside = Outside::default();
         for node in &mut nodes[1..] {
             node.tick();
             node.report_refusal(MemberId(1));
-            run(node, &mut outside);
         }
-        while !outside.mail.is_empty() {
-            for message in std::mem::take(&mut outside.mail) {
-                if message.to != 1 {
-                    nodes[(message.to - 1) as usize].step(message).unwrap();
-                }
-            }
-            nodes[1..].iter_mut().for_each(|node| drop(run(node, &mut outside)));
-        }
+        talk(&mut nodes, |message| message.to == 1 || message.from == 1);
         assert!(ticks < 10);
     }
     assert_eq!((ticks, nodes[1].status().term), (3, 3));
@@ -456,16 +431,13 @@ fn an_etcd_candidate_gets_no_vote_before_the_election_timeout() {
     let mut voter = led(3).remove(2);
     voter.tick();
     voter.report_refusal(MemberId(1));
-    let msg_type = MessageType::MsgRequestPreVote as i32;
     let request =
-        Message { msg_type, from: 2, to: 3, term: 3, index: 9, log_term: 2, ..Message::default() };
+        Message { index: 9, log_term: 2, ..message(MessageType::MsgRequestPreVote, 2, 3, 3) };
     let is_granted = |_: &usize| {
-        let mut outside = Outside::default();
         voter.step(request.clone()).unwrap();
-        run(&mut voter, &mut outside);
+        let (mail, granted) = (sent(&mut voter), MessageType::MsgRequestPreVoteResponse);
         voter.tick();
-        let granted = MessageType::MsgRequestPreVoteResponse;
-        outside.mail.iter().any(|message| message.get_msg_type() == granted && !message.reject)
+        mail.iter().any(|message| message.get_msg_type() == granted && !message.reject)
     };
     assert_eq!((1..20).find(is_granted), Some(10));
 }

@@ -21,14 +21,14 @@ pub(super) const STALL_MIN: Duration = Duration::from_secs(2);
 impl<A: Archive, W, R> RaftNode<A, W, R> {
     /// Records since when the others have committed entries that this member's disk lacks.
     pub(super) fn track_lag(&mut self, now: Instant) {
-        self.outrun_since = self.driver.is_outrun().then(|| self.outrun_since.unwrap_or(now));
+        self.lagging_since = self.driver.is_outrun().then(|| self.lagging_since.unwrap_or(now));
     }
 
     /// Takes note that the current write has taken `elapsed`, which is zero if there is none.
     pub(super) fn check_stall(&mut self, now: Instant, elapsed: Duration) {
         self.track_lag(now);
         // Otherwise the last disk to return from a pause of all would be charged the whole pause.
-        let elapsed = elapsed.min(now.saturating_duration_since(self.outrun_since.unwrap_or(now)));
+        let elapsed = elapsed.min(now.saturating_duration_since(self.lagging_since.unwrap_or(now)));
         self.is_stalled = elapsed >= self.election_timeout.max(STALL_MIN);
 
         let term = self.status.term;
@@ -36,7 +36,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         let is_recent = |(of, at)| of < term && now < at + TRANSFER_INTERVAL_MIN;
         if !self.status.is_leader
             || elapsed < self.election_timeout * TRANSFER_TENTHS / 10
-            || self.handed_over.is_some_and(is_recent)
+            || self.last_transfer.is_some_and(is_recent)
             || !self.driver.takes_proposals()
         {
             return;
@@ -47,7 +47,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
             "transferee-member-id" = %to,
             "the disk does not finish a write of the log; handing leadership over"
         );
-        self.handed_over = Some((term, now));
+        self.last_transfer = Some((term, now));
         self.driver.transfer_leader(to);
     }
 }

@@ -1,7 +1,7 @@
 //! Tests of the node beside the simulation, which plays it as a member of clusters.
 
 use super::*;
-use crate::driver::tests::{self as by_hand, NoArchive, Outside as Disk, node as driver};
+use crate::driver::tests::{self as by_hand, NoArchive, Outside as Disk, message, node as driver};
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_cluster::lifecycle::Event;
 use rusd_cluster::space::{DiskState, Quorum};
@@ -31,9 +31,9 @@ fn tick(node: &mut TestNode, now: Instant, disk: &mut Disk) -> Result<Effects, S
     Ok(perform(node, effects, disk))
 }
 
-/// The only member, which waits for an election.
-fn alone(now: Instant) -> RaftNode<NoArchive, u64, char> {
-    RaftNode::new(driver(1, 1), Cancellation { proposer: |id| *id == 7, reader: |_| false }, now)
+/// The call of the waiter 7 is cancelled.
+pub(crate) fn wrap(driver: Driver<NoArchive>, now: Instant) -> TestNode {
+    RaftNode::new(driver, Cancellation { proposer: |id| *id == 7, reader: |_| false }, now)
 }
 
 fn proposal(id: u64) -> Proposal<u64> {
@@ -66,7 +66,7 @@ fn run(node: &mut RaftNode<NoArchive, u64, char>, now: Instant, disk: &mut Disk)
 #[test]
 fn who_comes_before_the_election_waits_for_it_and_shares_a_turn() {
     let (now, mut disk) = (SystemClock.now(), Disk::default());
-    let mut node = alone(now);
+    let mut node = wrap(driver(1, 1), now);
     for id in [5, 6, 7] {
         assert!(node.propose(proposal(id), 1).is_ok());
     }
@@ -81,7 +81,7 @@ fn who_comes_before_the_election_waits_for_it_and_shares_a_turn() {
 #[test]
 fn what_is_too_much_comes_back() {
     let now = SystemClock.now();
-    let mut node = alone(now);
+    let mut node = wrap(driver(1, 1), now);
     for id in 0..limits::PROPOSALS_PENDING_MAX as u64 {
         assert!(node.propose(proposal(id), 1).is_ok());
     }
@@ -99,7 +99,7 @@ fn what_is_too_much_comes_back() {
 #[test]
 fn an_idle_member_writes_its_commit_index_down_soon() {
     let (now, mut disk) = (SystemClock.now(), Disk::default());
-    let mut node = alone(now);
+    let mut node = wrap(driver(1, 1), now);
     node.begin();
     run(&mut node, now, &mut disk);
     let saves = disk.saved.len();
@@ -116,10 +116,8 @@ fn an_idle_member_writes_its_commit_index_down_soon() {
 fn hands_over(stall: Duration, stalled_others: usize, ago: Duration, timeout: u64) -> bool {
     let mut others = by_hand::led(3);
     let then = SystemClock.now();
-    let gone = Cancellation { proposer: |_| false, reader: |_| false };
-    let node = RaftNode::new(others.remove(0), gone, then);
-    let mut node = node.with_election_timeout(Duration::from_secs(timeout));
-    node.handed_over = Some((1, then));
+    let mut node = wrap(others.remove(0), then).with_election_timeout(Duration::from_secs(timeout));
+    node.last_transfer = Some((1, then));
     let (now, mut disk) = (then + ago, Disk::default());
     disk.stalls = true;
     assert!(node.propose(proposal(1), 4).is_ok());
@@ -167,8 +165,7 @@ fn hung_leader_transfers_leadership_however_recently_it_last_did() {
 /// bytes from `sender`. So many ticks later it hears of the new leader. How many that one commits.
 fn outlive_a_hand_over(sender: usize, count: usize, bytes: usize, ticks: usize) -> usize {
     let (mut others, now) = (by_hand::led(3), SystemClock.now());
-    let gone: Cancellation<u64, char> = Cancellation { proposer: |_| false, reader: |_| false };
-    let (mut node, mut disk) = (RaftNode::new(others.remove(0), gone, now), Disk::default());
+    let (mut node, mut disk) = (wrap(others.remove(0), now), Disk::default());
     node.driver.transfer_leader(MemberId(2));
     (0..count).for_each(|_| others[sender - 2].propose(vec![vec![7; bytes].into()]).unwrap());
     let mut committed = 0;
@@ -216,10 +213,7 @@ struct Trio {
 impl Trio {
     fn new() -> Trio {
         let now = SystemClock.now();
-        let node = |driver| {
-            RaftNode::new(driver, Cancellation { proposer: |_| false, reader: |_| false }, now)
-        };
-        let nodes = by_hand::led(3).into_iter().map(node).collect();
+        let nodes = by_hand::led(3).into_iter().map(|driver| wrap(driver, now)).collect();
         let mut trio = Trio { nodes, stuck_at: [None; 3], now };
         trio.settle();
         trio
@@ -312,8 +306,7 @@ fn follower_stops_taking_appends_while_its_store_is_far_behind() {
 }
 
 fn heartbeat_beyond_the_log(to: &TestNode) -> Message {
-    let (msg_type, term) = (MessageType::MsgHeartbeat as i32, to.status().term);
-    Message { msg_type, term, from: 1, to: 2, commit: 99, ..Message::default() }
+    Message { commit: 99, ..message(MessageType::MsgHeartbeat, 1, 2, to.status().term) }
 }
 
 #[test]
@@ -322,9 +315,8 @@ fn lost_log_withholds_votes_and_ends_the_member() {
     let node = &mut trio.nodes[1];
     let ended = (1..100).find_map(|ticks| {
         assert_eq!(node.step(heartbeat_beyond_the_log(node)), Err(Refused::CommitBeyondLog));
-        let msg_type = MessageType::MsgRequestVote as i32;
         let context = Bytes::from_static(b"CampaignTransfer");
-        let vote = Message { msg_type, context, from: 3, to: 2, term: 9, ..Message::default() };
+        let vote = Message { context, ..message(MessageType::MsgRequestVote, 3, 2, 9) };
         node.step(Message { index: 9, log_term: 8, ..vote }).unwrap();
         while ready(node, trio.now, 0, &mut disk).is_some() {}
         tick(node, trio.now, &mut disk).err().map(|error| (ticks, error))
@@ -346,8 +338,7 @@ fn one_stray_heartbeat_does_not_end_the_member() {
 
 /// Whether the node responds to a request for its vote by member 3, whose log is no shorter.
 fn responds_to_vote(node: &mut TestNode, now: Instant) -> bool {
-    let (msg_type, mut disk) = (MessageType::MsgRequestPreVote as i32, Disk::default());
-    let vote = Message { msg_type, from: 3, to: 2, term: 99, ..Message::default() };
+    let (vote, mut disk) = (message(MessageType::MsgRequestPreVote, 3, 2, 99), Disk::default());
     let context = Bytes::from_static(b"CampaignTransfer");
     node.step(Message { index: 999, log_term: 98, context, ..vote }).unwrap();
     while ready(node, now, 0, &mut disk).is_some() {}
@@ -403,10 +394,8 @@ fn contradicted_commit_ends_the_member_only_if_the_leader_insists() {
     let mut trio = Trio::new();
     trio.write(0, 1);
     let (index, term) = trio.nodes[1].driver.last_entry();
-    let append = |index, log_term, entries| {
-        let msg_type = MessageType::MsgAppend as i32;
-        Message { msg_type, from: 1, to: 2, term, index, log_term, entries, ..Message::default() }
-    };
+    let empty = message(MessageType::MsgAppend, 1, 2, term);
+    let append = |index, log_term, entries| Message { index, log_term, entries, ..empty.clone() };
     let entry = |data: &[u8]| Entry { index, term, data: data.to_vec().into(), ..Entry::default() };
     assert_eq!(trio.nodes[1].step(append(index - 1, term, vec![entry(&[7])])), Ok(()));
     let other_payload = append(index - 1, term, vec![entry(b"other")]);

@@ -1,4 +1,4 @@
-//! The compaction request: it only schedules; `Machine::compaction_look` begins the work.
+//! The compaction request: it only schedules; `Machine::next_scan` begins the work.
 
 use super::Machine;
 use rusd_mvcc::{self as mvcc, ReadError};

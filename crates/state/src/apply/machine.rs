@@ -16,7 +16,8 @@ use rusd_cluster::record::MembershipRecord;
 use rusd_cluster::version::CLUSTER_VERSION;
 use rusd_mvcc::backend::{Backend, BackendError, Batch, Bucket, Op};
 use rusd_mvcc::{
-    self as mvcc, Change, CompactProgress, CutOff, Look, Looked, ReadError, Reader, Store,
+    self as mvcc, Change, CompactProgress, CompactionScan, ReadError, Reader, RemovedVersions,
+    ScanResult, Store,
 };
 use rusd_pb::etcdserverpb as rpc;
 use std::collections::BTreeMap;
@@ -238,11 +239,11 @@ impl Machine {
     /// Whether the engine has failed while the database file is intact, as far as is known. A start
     /// would then rebuild the store.
     pub fn is_rebuildable(&self) -> bool {
-        self.backend.0.failure().is_some() && self.flaw().is_none()
+        self.backend.0.failure().is_some() && self.bad_page().is_none()
     }
 
     /// Damage that a reader has met. Entries are applied until one needs what is damaged.
-    pub fn flaw(&self) -> Option<BackendError> {
+    pub fn bad_page(&self) -> Option<BackendError> {
         self.backend.0.flaw()
     }
 
@@ -331,7 +332,7 @@ impl Machine {
 
     /// Makes the rows of membership those of `members`, the table after the entry at the machine's
     /// position. The number of rows that were not as they must be.
-    pub fn mend_members(&mut self, members: &Members) -> Result<usize, BackendError> {
+    pub fn write_member_rows(&mut self, members: &Members) -> Result<usize, BackendError> {
         let there = self.rows(Bucket::Members);
         let mended = there.and_then(|there| {
             let rows = super::cluster::all_rows(&there, members).into_iter();
@@ -390,14 +391,13 @@ impl Machine {
         }
     }
 
-    /// The next look, at up to `limit` rows, of a scheduled compaction: for any thread. None while
-    /// one is on its way, and when nothing is scheduled.
-    pub fn compaction_look(&mut self, limit: usize) -> Option<Look> {
+    /// A scan of up to `limit` rows of the scheduled compaction, if there is one and no scan runs.
+    pub fn next_scan(&mut self, limit: usize) -> Option<CompactionScan> {
         self.store.compaction_look(limit)
     }
 
-    /// Takes out what a look has found.
-    pub fn compacted(&mut self, looked: Looked) -> Result<CompactProgress, BackendError> {
+    /// Removes the rows that a scan has found obsolete.
+    pub fn compacted(&mut self, looked: ScanResult) -> Result<CompactProgress, BackendError> {
         let (ops, progress) = self.store.compacted(looked)?;
         if !ops.is_empty() {
             self.submit_ops(ops);
@@ -407,14 +407,14 @@ impl Machine {
 
     /// A look and what comes of it, at once.
     pub fn compact_step(&mut self, limit: usize) -> Result<CompactProgress, BackendError> {
-        match self.compaction_look(limit) {
+        match self.next_scan(limit) {
             Some(look) => self.compacted(look.run()),
             None => Ok(CompactProgress::Done),
         }
     }
 
-    /// The histories that the last step has cut off, to be dropped where there is time.
-    pub fn take_cut_off(&mut self) -> CutOff {
+    /// The versions that the last step has removed, for another thread to drop.
+    pub fn take_removed(&mut self) -> RemovedVersions {
         self.store.take_cut_off()
     }
 

@@ -189,19 +189,17 @@ impl Dispute {
 
     /// `None` if the response is about other entries.
     fn vote_in(&self, response: &DigestResponse) -> Option<Vote> {
-        match response {
-            DigestResponse::Foreign => Some(Vote::Foreign),
-            DigestResponse::NoStore => Some(Vote::Abstains),
-            DigestResponse::Marks(range) if range.is_past(self.index) => Some(Vote::Abstains),
-            DigestResponse::Marks(range) => {
-                match range.iter().find(|(index, _)| *index == self.index)? {
-                    (_, theirs) if theirs.entry == self.own.entry => {
-                        Some(Vote::Digest(theirs.digest))
-                    }
-                    _ => Some(Vote::Abstains),
-                }
-            }
-        }
+        let range = match response {
+            DigestResponse::Foreign => return Some(Vote::Foreign),
+            DigestResponse::Marks(range) if !range.is_past(self.index) => range,
+            DigestResponse::Marks(_) | DigestResponse::NoStore => return Some(Vote::Abstains),
+        };
+        let (_, theirs) = range.iter().find(|(index, _)| *index == self.index)?;
+        Some(if theirs.entry == self.own.entry {
+            Vote::Digest(theirs.digest)
+        } else {
+            Vote::Abstains
+        })
     }
 }
 
@@ -214,10 +212,8 @@ mod tests {
     fn log_of(text: &str) -> DigestLog {
         let mut log = DigestLog::after(0);
         for (index, letter) in (1..).zip(text.bytes()).filter(|(_, letter)| *letter != b'.') {
-            log.push(
-                index,
-                EntryDigest { entry: letter.is_ascii_uppercase().into(), digest: letter.into() },
-            );
+            let entry = letter.is_ascii_uppercase().into();
+            log.push(index, EntryDigest { entry, digest: letter.into() });
         }
         log
     }

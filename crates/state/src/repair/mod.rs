@@ -106,10 +106,8 @@ impl<F> Repair<F> {
             RepairEvent::DigestsDiffer(finding) => self.on_finding(finding, facts),
             RepairEvent::HistoryCompared(verdict) => self.on_history(verdict, facts),
             RepairEvent::Offered => {
-                facts
-                    .bad_page
-                    .iter()
-                    .for_each(|error| self.quarantine(error.clone().into(), facts));
+                let loss = facts.bad_page.clone().map(StoreLoss::from);
+                loss.into_iter().for_each(|loss| self.quarantine(loss, facts));
             }
             RepairEvent::Fetched(Ok(copy)) => {
                 let (id, index) = (copy.donor, copy.index);
@@ -271,10 +269,8 @@ impl<F> Repair<F> {
                 self.install(copy, facts);
             }
             Err(SalvageFailure::Transient(why)) => {
-                self.retry(
-                    &FetchError::Failed(format!("repairing the database file: {why}")),
-                    facts,
-                );
+                let error = FetchError::Failed(format!("repairing the database file: {why}"));
+                self.retry(&error, facts);
             }
             Err(SalvageFailure::Impossible(why)) => {
                 tracing::warn!(reason = why, "the database file cannot be repaired by itself");

@@ -13,7 +13,7 @@ pub use effect::{AppliedChange, StoreEffect};
 pub use entry::{AppliedEntry, ApplyError, Changed, EntryContent, ReplicatedState};
 pub use loss::{LossCause, OTHER_HISTORY, StoreLoss};
 pub use recovery::{Gap, Recovery};
-pub use snapshot::Point;
+pub use snapshot::SnapshotState;
 pub use store_replacement::CatchUp;
 
 use crate::apply::{Effect, Event, Reply};
@@ -146,12 +146,10 @@ impl<W> Replica<W> {
             let mut applied = self.state.apply_entry(entry, now)?;
             self.applied = (entry.index, entry.term);
             let diverged = self.check_store_ahead(entry, applied.id);
-            if let Some(loss) =
-                diverged.or_else(|| Some(self.state.machine.damage()?.clone().into()))
-            {
-                batch
-                    .effects
-                    .extend(self.lose_store(&loss).then_some(StoreEffect::StoreLost(loss)));
+            let damage = || Some(self.state.machine.damage()?.clone().into());
+            if let Some(loss) = diverged.or_else(damage) {
+                let is_new_loss = self.lose_store(&loss);
+                batch.effects.extend(is_new_loss.then_some(StoreEffect::StoreLost(loss)));
                 if let EntryContent::V3(_) = applied.content {
                     // The other members have applied it, so its outcome is unknown, not an error.
                     (applied.result, applied.effects) = (Err(Error::Timeout), Vec::new());
@@ -209,17 +207,12 @@ impl<W> Replica<W> {
                 return;
             }
             EntryContent::Change(changed) => {
-                let answer = waiter.map(|waiter| (waiter, result));
-                return batch.changes.push(AppliedChange {
-                    index: entry.index,
-                    changed: *changed,
-                    answer,
-                });
+                let (index, answer) = (entry.index, waiter.map(|waiter| (waiter, result)));
+                return batch.changes.push(AppliedChange { index, changed: *changed, answer });
             }
             EntryContent::V3(request) if request.downgrade_info_set.is_some() => {
-                batch
-                    .effects
-                    .push(StoreEffect::PublishDowngrade(machine.downgrade().map(str::to_owned)));
+                let target = machine.downgrade().map(str::to_owned);
+                batch.effects.push(StoreEffect::PublishDowngrade(target));
             }
             EntryContent::V2(_) | EntryContent::V3(_) => {}
         }

@@ -149,7 +149,7 @@ impl Recovery {
             return Ok(0);
         }
         let left = state.machine.mend(std::mem::take(&mut self.rows))?;
-        let mended = left + state.machine.mend_members(state.cluster.members())?;
+        let mended = left + state.machine.write_member_rows(state.cluster.members())?;
         if std::mem::take(&mut self.has_new_change) {
             super::entry::persist_membership(&mut state.machine);
         }

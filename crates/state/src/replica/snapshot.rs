@@ -12,7 +12,7 @@ use rusd_raft::effect::StoreWork;
 
 /// The state after an entry, except for the store, which is read from the engine.
 #[derive(Debug)]
-pub struct Point {
+pub struct SnapshotState {
     pub index: u64,
     pub term: u64,
     pub conf_state: ConfState,
@@ -67,7 +67,7 @@ impl<W> Replica<W> {
         // The database of an etcd's snapshot may be ahead of its message, with newer members.
         // Damage shows with the next entry.
         if machine.position().0 == index
-            && let Ok(rows @ 1..) = machine.mend_members(cluster.members())
+            && let Ok(rows @ 1..) = machine.write_member_rows(cluster.members())
         {
             tracing::info!(rows, "wrote membership rows that the leader's database lacked");
         }
@@ -93,17 +93,17 @@ impl<W> Replica<W> {
     }
 
     /// The current state. A view of the engine that is taken afterwards has all its entries.
-    pub fn point(&mut self) -> Point {
+    pub fn snapshot_state(&mut self) -> SnapshotState {
         self.state.machine.flush_position();
         let (index, term) = self.applied;
         let cluster = &self.state.cluster;
         let conf_state = cluster.members().conf_state();
-        Point { index, term, conf_state, tree: cluster.tree().image() }
+        SnapshotState { index, term, conf_state, tree: cluster.tree().image() }
     }
 
     /// Sends the current state, which is at least as new as Raft has asked for.
     pub(super) fn send(&mut self, mut message: Box<Message>) -> StoreEffect<W> {
-        let Point { index, term, conf_state, tree } = self.point();
+        let SnapshotState { index, term, conf_state, tree } = self.snapshot_state();
         let metadata = Some(SnapshotMetadata { conf_state: Some(conf_state), index, term });
         message.snapshot = Some(Snapshot { metadata, ..Snapshot::default() });
         StoreEffect::SendSnapshot(message, tree)

@@ -26,7 +26,7 @@ impl CatchUp {
     /// Writes the rows of membership, before any entry is replayed: a restart in between takes the
     /// outcomes of membership changes from them.
     pub fn begin(&self, machine: &mut Machine) -> Result<(), BackendError> {
-        machine.mend_members(&self.members).map(drop)
+        machine.write_member_rows(&self.members).map(drop)
     }
 
     /// Applies the next entry to the copy alone.

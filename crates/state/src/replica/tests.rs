@@ -22,10 +22,8 @@ pub(crate) fn machine(quota_bytes: i64) -> Machine {
 }
 
 pub(crate) fn replica(quota_bytes: i64) -> Replica<u64> {
-    Replica::new(
-        OWN,
-        ReplicatedState { machine: machine(quota_bytes), cluster: Cluster::default() },
-    )
+    let machine = machine(quota_bytes);
+    Replica::new(OWN, ReplicatedState { machine, cluster: Cluster::default() })
 }
 
 fn entry(index: u64, request: rpc::InternalRaftRequest) -> Entry {
@@ -51,11 +49,8 @@ fn change(index: u64, change: &rusd_pb::raftpb::ConfChange) -> Entry {
 
 pub(crate) fn told(waiters: &[u64], entries: Vec<Entry>) -> StoreWork<u64> {
     let standing = NodeStatus { term: 2, is_leader: true, ..NodeStatus::default() };
-    StoreWork::Apply(CommittedBatch {
-        waiters: waiters.iter().map(|id| (*id, *id)).collect(),
-        entries,
-        standing,
-    })
+    let waiters = waiters.iter().map(|id| (*id, *id)).collect();
+    StoreWork::Apply(CommittedBatch { waiters, entries, standing })
 }
 
 fn names(effects: &[StoreEffect<u64>]) -> String {
@@ -239,7 +234,7 @@ fn a_look_into_an_older_store_takes_nothing_out() {
     gives(&mut replica, batch, "events 2, applied 3, compact");
     let again = Entry { index: 4, ..compact };
     gives(&mut replica, told(&[], vec![again]), "applied 4");
-    let looked = replica.state.machine.compaction_look(1).unwrap().run();
+    let looked = replica.state.machine.next_scan(1).unwrap().run();
     let _before = replica.state.machine.replace(machine(0));
     assert_eq!(replica.state.machine.compacted(looked).unwrap(), CompactProgress::Void);
 }

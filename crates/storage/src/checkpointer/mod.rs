@@ -19,7 +19,7 @@ use crate::snap::Received;
 use crate::wal::Released;
 use parking_lot::{Condvar, Mutex};
 use rusd_state::apply::Machine;
-use rusd_state::replica::{CatchUp, Point};
+use rusd_state::replica::{CatchUp, SnapshotState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub trait Host: Send + Sync {
     /// The database file now has everything in the first `log_bytes` of the WAL.
     fn checkpointed(&self, log_bytes: u64);
     /// The snapshot's file is durable. The host responds with [`Request::Recorded`].
-    fn snapshot_saved(&self, snapshot: Point);
+    fn snapshot_saved(&self, snapshot: SnapshotState);
     /// The member must stop.
     fn fail(&self, reason: String);
 }
@@ -60,7 +60,7 @@ pub type Reply<T> = Box<dyn FnOnce(Result<T, String>) + Send>;
 pub enum Request {
     /// Write this snapshot. An urgent one does not wait for the budget.
     Snapshot {
-        point: Point,
+        point: SnapshotState,
         is_urgent: bool,
     },
     /// The WAL has recorded the snapshot at this index, and released these segments.

@@ -19,7 +19,7 @@ use rusd_mvcc::backend::{Backend as _, BackendError};
 use rusd_obs::log::known;
 use rusd_obs::metrics::metrics;
 use rusd_state::apply::Machine;
-use rusd_state::replica::Point;
+use rusd_state::replica::SnapshotState;
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -92,7 +92,7 @@ pub struct Worker {
     index_budget: Budget,
     index_saved_at: Instant,
     /// Snapshots that are wanted and not yet written, in order.
-    snaps: VecDeque<Point>,
+    snaps: VecDeque<SnapshotState>,
     hurry: bool,
     /// The requests to defragment, and whether each is optional.
     shrink: Vec<(Reply<()>, bool)>,
@@ -465,7 +465,7 @@ impl Worker {
         let reached = self.store.checkpoint.index().unwrap_or(0);
         let covered = self.snaps.iter().take_while(|snap| snap.index <= reached);
         let mut saved = 0;
-        for Point { index, term, conf_state, tree } in covered {
+        for SnapshotState { index, term, conf_state, tree } in covered {
             let (index, term, conf_state) = (*index, *term, conf_state.clone());
             let tree = tree.json().into();
             snap::save(&self.store.dir, &Snap { index, term, conf_state, tree })?;

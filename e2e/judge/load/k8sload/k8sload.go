@@ -77,6 +77,7 @@ func runLoad(f *harness.Flags) {
 	fmt.Printf("linearizable read p50      %.2f ms\n", r.ReadP50.Seconds()*1000)
 	fmt.Printf("linearizable read p99      %.2f ms\n", r.ReadP99.Seconds()*1000)
 	fmt.Printf("peak memory                %d MiB\n", r.PeakRSSBytes/mib)
+	fmt.Printf("peak anonymous memory      %d MiB\n", r.PeakAnonymousBytes/mib)
 	fmt.Printf("generator CPU per call     %.4f ms\n", r.PerCall(r.GeneratorCPUSeconds)*1000)
 	// A build that is instrumented for scripts/release.sh writes its profile only when it stops cleanly.
 	for _, m := range cluster {

@@ -176,20 +176,20 @@ fn rows_of_members_are_made_those_of_the_table() {
     c.world.index += 1;
     c.world.machine.record(c.world.index, 2, stale);
     assert_ne!(c.hash(), before);
-    assert_eq!(c.world.machine.mend_members(&c.members).unwrap(), 5);
+    assert_eq!(c.world.machine.write_member_rows(&c.members).unwrap(), 5);
     assert_eq!(c.hash(), before);
-    assert_eq!(c.world.machine.mend_members(&c.members).unwrap(), 0);
+    assert_eq!(c.world.machine.write_member_rows(&c.members).unwrap(), 0);
     // The v2 tree, out of which a start makes the table, has no name before it is published.
     let unnamed = c.members.iter().map(|member| add_change(&nameless(member)));
     let mut table = Members::default();
     unnamed.for_each(|change| drop(table.apply(&change).unwrap()));
     table.apply_v2(&version_request("3.5.0"));
-    assert_eq!(c.world.machine.mend_members(&table).unwrap(), 0);
+    assert_eq!(c.world.machine.write_member_rows(&table).unwrap(), 0);
     // Nobody knows any more when this one went.
     let forgotten = op(Bucket::Members, "ef", "{\"id\":239,\"peerURLs\":[\"http://127.0.0.1:9\"]}");
     c.world.index += 1;
     c.world.machine.record(c.world.index, 2, vec![forgotten]);
-    assert_eq!(c.world.machine.mend_members(&c.members).unwrap(), 2);
+    assert_eq!(c.world.machine.write_member_rows(&c.members).unwrap(), 2);
     assert_eq!(c.row(Bucket::Members, "ef"), None);
     assert_eq!(c.row(Bucket::MembersRemoved, "ef").as_deref(), Some("removed"));
 }

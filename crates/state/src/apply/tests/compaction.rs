@@ -95,11 +95,11 @@ fn one_look_at_a_time_and_what_is_written_meanwhile_stays() {
         w.put(put("a", &n.to_string())).unwrap();
     }
     w.compact(6).unwrap();
-    let look = w.machine.compaction_look(3).unwrap();
+    let look = w.machine.next_scan(3).unwrap();
     w.put(put("a", "during")).unwrap();
     w.put(put("b", "new")).unwrap();
     w.compact(8).unwrap();
-    assert!(w.machine.compaction_look(3).is_none(), "one is on its way");
+    assert!(w.machine.next_scan(3).is_none(), "one is on its way");
     assert_eq!(w.machine.compaction_pending(), Some(8));
     let hash = w.hash(12).unwrap();
     w.machine.compacted(look.run()).unwrap();

@@ -230,7 +230,7 @@ fn random_histories_answer_as_the_model() {
                     // What a look finds may wait while other entries are applied.
                     let limit = 1 + random.below(9) as usize;
                     let found = looked.take();
-                    let found = found.or_else(|| Some(w.machine.compaction_look(limit)?.run()));
+                    let found = found.or_else(|| Some(w.machine.next_scan(limit)?.run()));
                     match found {
                         Some(found) if random.below(2) == 0 => looked = Some(found),
                         Some(found) => drop(w.machine.compacted(found).unwrap()),
