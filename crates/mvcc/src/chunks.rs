@@ -4,7 +4,7 @@
 use crate::backend::{BackendError, PinUsage};
 use crate::contents::{Contents, Slot};
 use crate::index::Keys;
-use crate::read_snapshot::Moment;
+use crate::read_snapshot::ReadSnapshot;
 use crate::row::{key_only, kv_len};
 use crate::select::{ReadError, header};
 use crate::versions::Versions;
@@ -16,7 +16,7 @@ const FIRST_ROWS_MAX: usize = 10;
 
 /// What [`Reader::chunks`] gives.
 pub struct Chunks {
-    moment: Moment,
+    moment: ReadSnapshot,
     /// Those that are left.
     versions: Versions,
     keys_only: bool,
@@ -68,7 +68,7 @@ impl Chunks {
             count: count as i64,
         };
         Ok(Self {
-            moment: Moment::new(slot, shared, at, versions.len())?,
+            moment: ReadSnapshot::new(slot, shared, at, versions.len())?,
             versions,
             keys_only: request.keys_only,
             rows_max: FIRST_ROWS_MAX,
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn a_long_answer_takes_only_room_that_nobody_has() {
-        for (keys, bytes_max, is_cached) in [(100, 5_200, true), (2_000, 5_200, false)] {
+        for (keys, bytes_max, is_cached) in [(100, 5_700, true), (2_000, 5_700, false)] {
             let mut bed = filled(keys, |_| 10);
             bed.store.set_row_bytes_max(bytes_max);
             let reader = bed.store.reader();

@@ -2,6 +2,7 @@
 //! as it takes.
 
 use crate::backend::{BackendError, Bucket, RowReader};
+use crate::cache::SMALL_ROW_BYTES_MAX;
 use crate::contents::{Contents, no_row};
 use crate::row::{Change, revision_key};
 use crate::version_chain::KeyVersion;
@@ -17,8 +18,8 @@ const PASS_ROWS_MIN: usize = 16;
 /// Looks in vain after which a pass ends: one revision can delete a million keys.
 const PASS_MISSES_MAX: usize = 16;
 
-/// Rows read at once of which all go to the cache. Of more, only as many as have room there: they
-/// would push those out that are read often.
+/// Rows read at once of which all go to the cache. Of more, only small ones that have room there:
+/// they would push those out that are read often.
 const CACHED_ROWS_MAX: usize = 1000;
 
 impl Contents {
@@ -50,6 +51,7 @@ impl Contents {
         }
         read_others(from, &cold, &mut rows)?;
         if is_cached {
+            cold.retain(|(_, at)| all <= CACHED_ROWS_MAX || rows[*at].len() <= SMALL_ROW_BYTES_MAX);
             cold.iter().for_each(|(revision, at)| self.cache.take(*revision, &rows[*at]));
         }
         Ok(rows)

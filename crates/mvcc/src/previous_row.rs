@@ -1,14 +1,11 @@
 //! The previous values of watch events.
 
+use crate::cache::SMALL_ROW_BYTES_MAX;
 use crate::contents::Contents;
 use crate::counts::Tally;
 use crate::read::Reader;
 use bytes::Bytes;
 use std::sync::atomic::Ordering;
-
-/// A key whose previous value was asked for is cached if its row has at most this many bytes.
-/// Kubernetes renews small objects every few seconds; its large ones would only push them out.
-const CACHED_ROW_BYTES_MAX: u32 = 2048;
 
 impl Reader {
     /// The encoded `mvccpb.KeyValue` of `key` at `revision`, which the next revision replaced.
@@ -34,7 +31,7 @@ fn cache_newest_row(store: &Contents, key: &[u8], published: i64) {
     if let Some(head) = store.index.head(key)
         && head.revision.main <= published
         && !head.tombstone
-        && head.bytes <= CACHED_ROW_BYTES_MAX
+        && head.bytes as usize <= SMALL_ROW_BYTES_MAX
         && store.cache.get(head.revision).is_none()
         && let Ok(row) = store.row(head.revision)
     {

@@ -471,7 +471,12 @@ impl<A: Archive> Driver<A> {
         if index > self.raw.raft.raft_log.applied {
             self.raw.advance_apply_to(index);
         }
-        self.raw.mut_store().set_applied(index);
+        let raft = &self.raw.raft;
+        let known = raft.prs().iter().filter(|_| raft.state == StateRole::Leader);
+        let replicated = known.map(|(_, progress)| progress.matched).min();
+        let log = self.raw.mut_store();
+        log.replicated = replicated.unwrap_or(u64::MAX);
+        log.set_applied(index);
     }
 
     /// The log on disk begins behind this index from now on. A member that needs entries up to it

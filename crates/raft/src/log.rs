@@ -5,6 +5,10 @@ use rusd_base::limits;
 use rusd_pb::raftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use std::collections::VecDeque;
 
+/// Bytes of entries that stay in memory although they are applied and no follower is known to lack
+/// them: a new leader's followers are mostly a few entries behind.
+const RECENT_BYTES_MAX: usize = 1024 * 1024;
+
 /// Entries that are no longer in memory; `storage::wal` implements it.
 pub trait Archive: Send + 'static {
     /// Entries `low..high`, at least one, stopping after `bytes_max`.
@@ -69,6 +73,8 @@ pub struct Log<A> {
     cache_bytes: usize,
     /// Entries above this index stay in the cache whatever its bounds.
     applied: u64,
+    /// No follower is known to lack an entry up to this index.
+    pub(crate) replicated: u64,
 }
 
 impl<A: Archive> Log<A> {
@@ -84,6 +90,7 @@ impl<A: Archive> Log<A> {
             cache: VecDeque::new(),
             cache_bytes: 0,
             applied: 0,
+            replicated: 0,
         };
         for entry in start.tail {
             log.cache_bytes += entry.data.len();
@@ -168,10 +175,10 @@ impl<A: Archive> Log<A> {
     }
 
     fn trim(&mut self) {
-        while self.cache.len() > limits::LOG_CACHE_ENTRIES_MAX
-            || self.cache_bytes > limits::LOG_CACHE_BYTES_MAX
-        {
-            if self.cache.front().is_none_or(|entry| entry.index > self.applied) {
+        while let Some(oldest) = self.cache.front().filter(|entry| entry.index <= self.applied) {
+            let is_needed = oldest.index > self.replicated;
+            let bytes_max = if is_needed { limits::LOG_CACHE_BYTES_MAX } else { RECENT_BYTES_MAX };
+            if self.cache.len() <= limits::LOG_CACHE_ENTRIES_MAX && self.cache_bytes <= bytes_max {
                 return;
             }
             let dropped = self.cache.pop_front().expect("just seen");
@@ -317,6 +324,17 @@ mod tests {
         let snapshot = log.snapshot(0, 2).unwrap();
         assert_eq!((snapshot.get_metadata().index, snapshot.get_metadata().term), (90, 4));
         assert_eq!(log.entries(91, 93, None, GetEntriesContext::empty(false)).unwrap().len(), 2);
+    }
+
+    #[test]
+    fn applied_entries_stay_in_memory_only_while_a_follower_lacks_them() {
+        let mut log = Log::new(Nothing, LogStart::default());
+        log.append(&Vec::from_iter((1..=20).map(|index| entry(index, 1, RECENT_BYTES_MAX / 4))));
+        for (replicated, applied, first) in [(5, 20, 6), (u64::MAX, 20, 17)] {
+            log.replicated = replicated;
+            log.set_applied(applied);
+            assert!(log.is_archived(first - 1) && !log.is_archived(first), "{replicated}");
+        }
     }
 
     #[test]

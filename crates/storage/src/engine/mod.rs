@@ -54,7 +54,8 @@ const TABLE_BYTES: u64 = 8 * 1024 * 1024;
 /// and takes it out again, until another thread is free. With two, fjall's choice on two cores,
 /// that keeps the one busy for as long as the other merges; of four, one is free.
 const ENGINE_THREADS: usize = 4;
-const BLOCK_CACHE_BYTES: u64 = 8 * 1024 * 1024;
+/// Enough for the indexes of the tables. The store and the kernel cache the rows.
+const BLOCK_CACHE_BYTES: u64 = 2 * 1024 * 1024;
 /// File that says the engine found damage; the next open starts over.
 const DAMAGED_MARKER: &str = "DAMAGED";
 /// The keyspace of bucket Key, as far as the last level does not have it. Its rows come in the
