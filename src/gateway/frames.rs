@@ -3,7 +3,7 @@
 use super::edition::Edition;
 use super::json::{Scanned, Scanner};
 use super::schema::Message;
-use crate::grpc::admission::{AdmissionError, Upload};
+use crate::grpc::admission::{AdmissionError, CHUNK_BYTES, Upload};
 use crate::grpc::middleware::bodies::ResponseBody;
 use crate::grpc::status;
 use axum::body::{Body, BodyDataStream};
@@ -170,6 +170,8 @@ pub struct Answers {
     sent: ResponseBody,
     /// What has come and is not a whole message yet.
     rest: BytesMut,
+    /// What follows that in a large frame. Other streams may share it, so it is copied in chunks.
+    unread: Bytes,
     /// Completes when admission control resets the response.
     pub reset: ResetSignal,
 }
@@ -178,7 +180,7 @@ impl Answers {
     pub fn new(response: http::Response<ResponseBody>) -> Answers {
         let (head, sent) = response.into_parts();
         let (failed, reset) = (ended(&head.headers).err(), ResetSignal::of(&head.extensions));
-        Answers { failed, sent, rest: BytesMut::new(), reset }
+        Answers { failed, sent, rest: BytesMut::new(), unread: Bytes::new(), reset }
     }
 
     /// The next one as protobuf; `None` when the call has succeeded.
@@ -201,28 +203,35 @@ impl Answers {
         Ok(length.filter(|length| *length > bytes).inspect(|_| self.rest.advance(PREFIX_BYTES)))
     }
 
-    /// The bytes that come next, whatever message they belong to; `None` when the call has
-    /// succeeded.
-    pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, Status> {
+    /// Up to `bytes_max` of the bytes that come next, whatever message they belong to; `None` when
+    /// the call has succeeded.
+    pub async fn next_chunk(&mut self, bytes_max: usize) -> Result<Option<Bytes>, Status> {
         while self.rest.is_empty() && self.receive().await? {}
-        Ok(Some(std::mem::take(&mut self.rest).freeze()).filter(|chunk| !chunk.is_empty()))
+        let chunk = self.rest.split_to(self.rest.len().min(bytes_max)).freeze();
+        Ok(Some(chunk).filter(|chunk| !chunk.is_empty()))
     }
 
-    /// Takes one frame of the response; false at its end.
+    /// Takes up to a chunk of the response; false at its end.
     async fn receive(&mut self) -> Result<bool, Status> {
         if let Some(status) = self.failed.take() {
             return Err(status);
         }
-        let Some(frame) = self.sent.frame().await else { return Ok(false) };
-        match frame?.into_data() {
-            // Messages mostly come whole.
-            Ok(data) if self.rest.is_empty() => self.rest = data.into(),
-            Ok(data) => self.rest.extend_from_slice(&data),
-            Err(frame) => {
-                if let Ok(trailers) = frame.into_trailers() {
-                    ended(&trailers)?;
-                }
+        if self.rest.is_empty() {
+            // An idle stream keeps no buffer.
+            self.rest = BytesMut::new();
+        }
+        if self.unread.is_empty() {
+            let Some(frame) = self.sent.frame().await else { return Ok(false) };
+            match frame?.into_data() {
+                Ok(data) => self.unread = data,
+                Err(frame) => frame.trailers_ref().map_or(Ok(()), ended)?,
             }
+        }
+        let chunk = self.unread.split_to(self.unread.len().min(CHUNK_BYTES as usize));
+        match self.rest.is_empty() {
+            // Messages mostly come whole, and are then not copied.
+            true => self.rest = chunk.into(),
+            false => self.rest.extend_from_slice(&chunk),
         }
         Ok(true)
     }

@@ -36,8 +36,8 @@ use http_body::Body as _;
 use json::Transcoder;
 use rusd_base::clock::{Clock, SystemClock};
 use rusd_base::error::Error;
+use rusd_base::gojson::push_string;
 use rusd_base::release;
-use rusd_base::threads;
 use rusd_transport::app::PeerInfo;
 use rusd_transport::disconnect::aborted;
 use rusd_transport::http1::{Ended, Signal};
@@ -54,8 +54,6 @@ const ROOT: &str = "/v3/";
 const ROOT_BEFORE: &str = "/v3beta/";
 /// A JSON value may have so many times the bytes of the largest message: base64, escapes, spaces.
 const BODY_PER_MESSAGE: usize = 4;
-/// Answers above this are written on a thread where that may take its time.
-const ANSWER_INLINE_BYTES: usize = 1024 * 1024;
 const NAMED_BY_CERTIFICATE: &str = "CommonName of client sending a request against gateway will be \
                                     ignored and not used as expected";
 /// What a call is told that is open when the member stops.
@@ -154,7 +152,7 @@ impl Gateway {
                 let message = answers.next().await?.unwrap_or_default();
                 // The verdict comes behind the answer.
                 answers.next().await?;
-                typed(StatusCode::OK, JSON, as_json(route, self.edition.writes(), message).await?)
+                typed(StatusCode::OK, JSON, as_json(route, self.edition.writes(), &message)?)
             }
         };
         pass_on_kind(&mut response);
@@ -169,7 +167,7 @@ impl Gateway {
         let state = (answers, transcoder, text);
         let chunks = stream::try_unfold(state, async |(mut answers, mut transcoder, mut text)| {
             // An error cuts the body off, so that nobody takes it for a whole one.
-            let Some(chunk) = answers.next_chunk().await? else {
+            let Some(chunk) = answers.next_chunk(usize::MAX).await? else {
                 return if transcoder.is_done() { Ok(None) } else { Err(malformed()) };
             };
             // Base64 takes a third more, names some.
@@ -196,8 +194,16 @@ impl Gateway {
         };
         let (edition, reset) = (self.edition, answers.reset.clone());
         let services = self.services.clone();
-        let mut lines =
-            Lines { services, answers, route, edition, end, ended: false, _place: place };
+        let mut lines = Lines {
+            services,
+            answers,
+            route,
+            edition,
+            end,
+            large: None,
+            ended: false,
+            _place: place,
+        };
         let first = lines.next().await.transpose()?;
         let is_untyped = first.is_none() && !edition.types_nothing();
         let status = first.as_ref().map_or(StatusCode::OK, |line| line.status);
@@ -354,6 +360,8 @@ struct Lines {
     route: &'static Route,
     edition: Edition,
     end: End,
+    /// The large message whose line has begun, and its bytes that are still to come.
+    large: Option<(Transcoder, usize)>,
     ended: bool,
     _place: OwnedSemaphorePermit,
 }
@@ -365,26 +373,21 @@ struct Line {
 }
 
 impl Lines {
-    /// The next line. An error cuts the response off.
+    /// The next line, or the next chunk of a large one. An error cuts the response off.
     async fn next(&mut self) -> Option<Result<Line, Status>> {
         if self.ended {
             return None;
         }
-        let line = async {
-            let next = tokio::select! {
-                biased;
-                next = self.answers.next() => next,
-                status = &mut self.end => Err(status),
-            };
-            let Some(message) = next? else { return Ok(None) };
-            let text = as_json(self.route, json::write, message).await?;
-            Ok(Some(format!("{{\"result\":{text}}}\n")))
+        let text = tokio::select! {
+            biased;
+            text = next_text(&mut self.answers, self.route, &mut self.large) => text,
+            status = &mut self.end => Err(status),
         };
-        match line.await {
+        match text {
             Ok(text) => text.map(|text| Ok(Line { text, status: StatusCode::OK })),
             Err(status) => {
                 self.ended = true;
-                if ends_connection(&self.services, &status) {
+                if self.large.is_some() || ends_connection(&self.services, &status) {
                     // HTTP/2 discards the lines that it has not written when a stream is reset.
                     tokio::task::yield_now().await;
                     return Some(Err(status));
@@ -396,19 +399,41 @@ impl Lines {
     }
 }
 
-async fn as_json(route: &'static Route, writes: Write, message: Bytes) -> Result<String, Status> {
-    let is_large = message.len() > ANSWER_INLINE_BYTES;
-    let write = move || {
-        // Base64 takes a third more, names some.
-        let mut text = String::with_capacity(message.len() * 2);
-        writes(route.output, &message, &mut text).map(|()| text)
+/// The next text of a stream. A large message is written as its client takes it, so that many
+/// watchers of one large event do not each hold its JSON.
+async fn next_text(
+    answers: &mut Answers,
+    route: &'static Route,
+    large: &mut Option<(Transcoder, usize)>,
+) -> Result<Option<String>, Status> {
+    let mut text = String::new();
+    let (transcoder, left) = match large {
+        Some(large) => large,
+        None => {
+            text.push_str("{\"result\":");
+            let Some(length) = answers.begin_if_above(CHUNK_BYTES as usize).await? else {
+                let Some(message) = answers.next().await? else { return Ok(None) };
+                json::write(route.output, &message, &mut text).map_err(|_| malformed())?;
+                return Ok(Some(text + "}\n"));
+            };
+            let transcoder = Transcoder::begin(route.output, length, push_string, &mut text);
+            large.insert((transcoder, length))
+        }
     };
-    let written = if is_large {
-        threads::blocking(write).await.unwrap_or(Err(json::Malformed))
-    } else {
-        write()
-    };
-    written.map_err(|json::Malformed| malformed())
+    let chunk = answers.next_chunk(*left).await?.ok_or_else(malformed)?;
+    transcoder.feed(&chunk, &mut text).map_err(|_| malformed())?;
+    *left -= chunk.len();
+    if *left == 0 {
+        *large = None;
+        text.push_str("}\n");
+    }
+    Ok(Some(text))
+}
+
+fn as_json(route: &Route, writes: Write, message: &[u8]) -> Result<String, Status> {
+    // Base64 takes a third more, names some.
+    let mut text = String::with_capacity(message.len() * 2);
+    writes(route.output, message, &mut text).map(|()| text).map_err(|json::Malformed| malformed())
 }
 
 fn malformed() -> Status {

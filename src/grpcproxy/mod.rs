@@ -21,6 +21,7 @@ pub use rusd_client::{Client, Dialer, Members, Stored};
 use crate::grpc::middleware::bodies::{RequestBody, ResponseBody};
 use crate::grpc::middleware::{read_head, run_call};
 use crate::grpc::port::Calls;
+use crate::grpc::streaming::large_response::{TakesDeferredBody, take_deferred_body};
 use crate::grpc::{self, status};
 use axum::http::header::{CONTENT_LENGTH, HOST};
 use bytes::Bytes;
@@ -159,13 +160,14 @@ impl Parts {
     async fn serve(
         &self,
         method: &'static Method,
-        request: Request<RequestBody<Incoming>>,
+        mut request: Request<RequestBody<Incoming>>,
     ) -> Response<Body> {
         let answer = match (method.service, method.name) {
-            ("etcdserverpb.Watch", _) => match self.watch.clone().call(request).await {
-                Ok(response) => Ok(response),
-                Err(never) => match never {},
-            },
+            ("etcdserverpb.Watch", _) => {
+                request.extensions_mut().insert(TakesDeferredBody);
+                let Ok(response) = self.watch.clone().call(request).await;
+                Ok(take_deferred_body(response))
+            }
             ("etcdserverpb.Lease", "LeaseKeepAlive") => Ok(self.renewals.serve(request).await),
             // etcd's proxy has none.
             (service @ "grpc.health.v1.Health", _) => Err(status::unknown_service(service)),

@@ -7,6 +7,8 @@ use tonic::{Code, Status};
 
 /// Bytes before each message: whether it is compressed, and its length.
 pub const PREFIX_BYTES: usize = 5;
+/// The largest message that may be sent (etcd v3.5.17 `v3rpc/grpc.go` maxSendBytes).
+pub const SENT_BYTES_MAX: u64 = i32::MAX as u64;
 /// The trailer that names the state for which a member has rejected a call or ended a stream. In a
 /// response that has only trailers it also says that the call had no effect.
 pub const MEMBER_STATE: &str = "rusd-member-state";

@@ -8,9 +8,8 @@ use crate::actors::handle::watch::{EVERY_WATCHER, Notice, Watching};
 use crate::grpc::activity::current_call;
 use crate::grpc::context::GrpcContext;
 use crate::grpc::middleware::{self, bodies::Interrupt, credentials};
-use crate::grpc::streaming::large_response::{TakesDeferredBody, set_body};
-use crate::grpc::streaming::watch_body::WatchBody;
-use crate::grpc::{status, wire};
+use crate::grpc::status;
+use crate::grpc::streaming::watch_body;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, Fuse};
 use futures_util::{FutureExt as _, stream};
@@ -32,8 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Interval, MissedTickBehavior};
-use tonic::body::Body;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Status, Streaming};
 
 /// The smallest key, which an empty one stands for.
 const FIRST_KEY: &[u8] = b"\0";
@@ -54,19 +52,13 @@ impl rpc::watch_server::Watch for Service {
     type WatchStream = RpcStream<rpc::WatchResponse>;
 
     async fn watch(&self, request: Request<Requests>) -> RpcResult<Self::WatchStream> {
-        let shares_events = request.extensions().get::<TakesDeferredBody>().is_some()
-            && !wire::compresses(request.metadata());
+        let respond = watch_body::responder(&request);
         let watch = ServerWatchStream::new(self.0.clone(), request);
         let responses = stream::try_unfold(watch, async |mut watch| {
             let response = watch.next().await?;
             Ok(Some((response, watch)))
         });
-        if !shares_events {
-            return Ok(Response::new(Box::pin(responses)));
-        }
-        let mut response = Response::new(Box::pin(stream::empty()) as Self::WatchStream);
-        set_body(&mut response, Body::new(WatchBody::new(Box::pin(responses))));
-        Ok(response)
+        Ok(respond(Box::pin(responses)))
     }
 }
 

@@ -24,8 +24,6 @@ use tonic::{Status, body::Body};
 
 /// Bytes of a compressed message that are freed together.
 const BLOCK_BYTES: usize = 1024 * 1024;
-/// The largest message that may be sent (etcd v3.5.17 `v3rpc/grpc.go` maxSendBytes).
-const MESSAGE_BYTES_MAX: u64 = i32::MAX as u64;
 
 /// The real body of a response. The mutex is there because extensions must be `Clone` and `Sync`.
 #[derive(Clone)]
@@ -85,8 +83,8 @@ fn defer<T: Default>(
     permit: Permit,
     gzip: bool,
 ) -> Result<tonic::Response<T>, tonic::Status> {
-    if bytes > MESSAGE_BYTES_MAX {
-        return Err(status::too_large_to_send(bytes, MESSAGE_BYTES_MAX));
+    if bytes > wire::SENT_BYTES_MAX {
+        return Err(status::too_large_to_send(bytes, wire::SENT_BYTES_MAX));
     }
     let mut response = tonic::Response::new(T::default());
     response.extensions_mut().insert(permit.clone());

@@ -1,18 +1,22 @@
 //! Sends the responses of a watch stream without copying large events. WatchHub encodes an event
-//! once for all its watchers; tonic would copy it into a buffer of each stream, and keep that.
+//! once for all its watchers; tonic would copy it into a buffer of each stream, and keep that. A
+//! compressed response is each stream's own, but is freed once it is sent.
 
-use crate::grpc::wire;
-use bytes::{Bytes, BytesMut};
-use futures_util::{Stream, StreamExt as _};
+use super::large_response::{TakesDeferredBody, set_body};
+use crate::grpc::{status, wire};
+use bytes::{BufMut, Bytes, BytesMut};
+use flate2::{Compression, write::GzEncoder};
+use futures_util::{Stream, StreamExt as _, stream};
 use http::HeaderMap;
 use http_body::{Body, Frame};
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use rusd_pb::etcdserverpb::WatchResponse;
 use std::collections::VecDeque;
+use std::io::Write as _;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use tonic::Status;
+use tonic::{Request, Response, Status};
 
 /// The number of `WatchResponse.events`, its last field.
 const EVENTS_FIELD: u32 = 11;
@@ -20,25 +24,44 @@ const EVENTS_FIELD: u32 = 11;
 const FRAME_BYTES: usize = 32 * 1024;
 /// An event of this many bytes is sent from where it is. Smaller ones are cheaper to copy.
 const SHARED_EVENT_BYTES: usize = 16 * 1024;
-/// The largest message that may be sent (etcd v3.5.17 `v3rpc/grpc.go` maxSendBytes).
-const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// The uncompressed body of a Watch call.
-pub struct WatchBody<S> {
+/// The responses of a Watch call, as its service returns them.
+type Responses = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Send>>;
+
+/// Returns a function that makes the response to `request`. It is sent by a [`WatchBody`], if the
+/// caller takes one.
+pub fn responder<T>(
+    request: &Request<T>,
+) -> impl FnOnce(Responses) -> Response<Responses> + use<T> {
+    let takes_body = request.extensions().get::<TakesDeferredBody>().is_some();
+    let gzip = wire::compresses(request.metadata());
+    move |responses| {
+        if !takes_body {
+            return Response::new(responses);
+        }
+        let mut response = Response::new(Box::pin(stream::empty()) as Responses);
+        set_body(&mut response, tonic::body::Body::new(WatchBody::new(responses, gzip)));
+        response
+    }
+}
+
+/// The body of a Watch call.
+struct WatchBody<S> {
     /// `None` after its end.
     responses: Option<S>,
+    gzip: bool,
     /// The events of the response that is being sent.
     events: VecDeque<Bytes>,
-    /// An event whose tag and length have been sent.
+    /// An event, or a compressed response, whose length has been sent.
     shared_event: Option<Bytes>,
     /// Follows the last response.
     status: Option<Status>,
 }
 
 impl<S: Stream<Item = Result<WatchResponse, Status>> + Unpin> WatchBody<S> {
-    pub fn new(responses: S) -> Self {
+    fn new(responses: S, gzip: bool) -> Self {
         let (responses, events) = (Some(responses), VecDeque::new());
-        WatchBody { responses, events, shared_event: None, status: None }
+        WatchBody { responses, gzip, events, shared_event: None, status: None }
     }
 
     /// Encodes what is ready, up to a frame or the next shared event. The buffer is not kept, so an
@@ -47,12 +70,8 @@ impl<S: Stream<Item = Result<WatchResponse, Status>> + Unpin> WatchBody<S> {
         let mut frame = BytesMut::new();
         while frame.len() < FRAME_BYTES && self.shared_event.is_none() {
             if let Some(event) = self.events.pop_front() {
-                encode_key(EVENTS_FIELD, WireType::LengthDelimited, &mut frame);
-                encode_varint(event.len() as u64, &mut frame);
-                match event.len() >= SHARED_EVENT_BYTES {
-                    true => self.shared_event = Some(event),
-                    false => frame.extend_from_slice(&event),
-                }
+                begin_event(&event, &mut frame);
+                self.append(event, &mut frame);
                 continue;
             }
             self.events = VecDeque::new();
@@ -69,14 +88,27 @@ impl<S: Stream<Item = Result<WatchResponse, Status>> + Unpin> WatchBody<S> {
         frame
     }
 
+    fn append(&mut self, data: Bytes, frame: &mut BytesMut) {
+        match data.len() >= SHARED_EVENT_BYTES {
+            true => self.shared_event = Some(data),
+            false => frame.extend_from_slice(&data),
+        }
+    }
+
     /// Encodes a response up to its events.
     fn begin(&mut self, mut response: WatchResponse, frame: &mut BytesMut) -> Result<(), Status> {
         let bytes = response.encoded_len();
-        if bytes > MESSAGE_BYTES_MAX {
-            return Err(crate::grpc::status::too_large_to_send(
-                bytes as u64,
-                MESSAGE_BYTES_MAX as u64,
-            ));
+        if bytes as u64 > wire::SENT_BYTES_MAX {
+            return Err(status::too_large_to_send(bytes as u64, wire::SENT_BYTES_MAX));
+        }
+        if self.gzip {
+            let compressed =
+                compress(response).map_err(|error| Status::internal(error.to_string()))?;
+            let mut prefix = wire::prefix(compressed.len());
+            prefix[0] = 1;
+            frame.extend_from_slice(&prefix);
+            self.append(compressed.into(), frame);
+            return Ok(());
         }
         let shared = response.events.iter().map(Bytes::len).filter(|it| *it >= SHARED_EVENT_BYTES);
         let prefix = wire::prefix(bytes);
@@ -85,6 +117,26 @@ impl<S: Stream<Item = Result<WatchResponse, Status>> + Unpin> WatchBody<S> {
         frame.extend_from_slice(&prefix);
         response.encode(frame).map_err(|error| Status::internal(error.to_string()))
     }
+}
+
+/// Encodes the tag and the length of an event.
+fn begin_event(event: &Bytes, into: &mut impl BufMut) {
+    encode_key(EVENTS_FIELD, WireType::LengthDelimited, into);
+    encode_varint(event.len() as u64, into);
+}
+
+fn compress(mut response: WatchResponse) -> std::io::Result<Vec<u8>> {
+    let events = std::mem::take(&mut response.events);
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    let mut head = response.encode_to_vec();
+    for event in events {
+        begin_event(&event, &mut head);
+        encoder.write_all(&head)?;
+        encoder.write_all(&event)?;
+        head.clear();
+    }
+    encoder.write_all(&head)?;
+    encoder.finish()
 }
 
 impl<S: Stream<Item = Result<WatchResponse, Status>> + Unpin> Body for WatchBody<S> {
@@ -124,8 +176,7 @@ mod tests {
             ..WatchResponse::default()
         });
         let items = responses.clone().map(Ok).into_iter().chain([Err(Status::unavailable("end"))]);
-        let (mut body, mut frames) =
-            (WatchBody::new(futures_util::stream::iter(items)), Vec::new());
+        let (mut body, mut frames) = (WatchBody::new(stream::iter(items), false), Vec::new());
         let trailers = loop {
             match body.frame().await.unwrap().unwrap().into_data() {
                 Ok(data) => frames.push(data),
@@ -139,5 +190,15 @@ mod tests {
         assert!(frames.iter().any(|frame| frame.as_ptr() == responses[1].events[3].as_ptr()));
         assert_eq!(Status::from_header_map(&trailers).unwrap().message(), "end");
         assert!(body.frame().await.is_none());
+
+        let body = WatchBody::new(stream::iter(responses.clone().map(Ok)), true);
+        let mut sent = body.collect().await.unwrap().to_bytes();
+        for response in responses {
+            let Some((1, length)) = wire::read_prefix(&sent) else { panic!("not compressed") };
+            let (message, mut plain) = (sent.split_to(wire::PREFIX_BYTES + length), Vec::new());
+            let mut decoder = flate2::read::GzDecoder::new(&message[wire::PREFIX_BYTES..]);
+            std::io::copy(&mut decoder, &mut plain).unwrap();
+            assert!(plain == response.encode_to_vec());
+        }
     }
 }

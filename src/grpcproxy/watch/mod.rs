@@ -11,6 +11,7 @@ mod table;
 use super::latest::Latest;
 use super::metadata::Caller;
 use super::namespace::Namespace;
+use crate::grpc::streaming::watch_body;
 use bytes::Bytes;
 use client::{Client, ClientId};
 use futures_util::future::BoxFuture;
@@ -105,6 +106,7 @@ impl rpc::watch_server::Watch for Service {
         &self,
         request: Request<Streaming<rpc::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
+        let respond = watch_body::responder(&request);
         let caller = Caller::of(request.metadata().as_ref());
         let id = self.clients.fetch_add(1, Ordering::Relaxed);
         let (outlet, inlet) = outlet::queue();
@@ -122,7 +124,7 @@ impl rpc::watch_server::Watch for Service {
         let responses = stream::try_unfold(session, async |mut session| {
             Ok(session.next().await?.map(|response| (response, session)))
         });
-        Ok(Response::new(Box::pin(responses)))
+        Ok(respond(Box::pin(responses)))
     }
 }
 

@@ -73,6 +73,31 @@ async fn a_watch_tells_each_event_on_a_line_at_once() {
 }
 
 #[tokio::test]
+async fn a_large_event_is_written_as_each_watcher_takes_it() {
+    let (member, mut watches) = (single("").await, Vec::new());
+    for _ in 0..60 {
+        let mut watch = post(&member, "/v3/watch", r#"{"create_request":{"key":"aw=="}}"#).await;
+        next_line(&mut watch).await;
+        watches.push(watch);
+    }
+    let before = member.anonymous_memory_mib();
+    member.put_bytes("k", 1_200_000).await.unwrap();
+    for watch in &mut watches {
+        let mut line = String::new();
+        while !line.ends_with('\n') {
+            line += &next_line(watch).await;
+        }
+        let line: serde_json::Value = serde_json::from_str(&line).unwrap();
+        assert_eq!(line["result"]["events"][0]["kv"]["value"].as_str().unwrap().len(), 1_600_000);
+    }
+    let growth = member.anonymous_memory_mib().saturating_sub(before);
+    assert!(growth < 60, "{growth} MiB");
+    member.put("k", "small").await.unwrap();
+    let line = next_line(&mut watches[0]).await;
+    assert!(line.starts_with(r#"{"result":{"header":{"#) && line.ends_with("}]}}\n"), "{line}");
+}
+
+#[tokio::test]
 async fn as_many_calls_as_streams_are_allowed() {
     let member = single_with(&["--max-concurrent-streams", "2"], "").await;
     let watch = r#"{"create_request":{"key":"aw=="}}"#;

@@ -1,7 +1,7 @@
 //! `grpc-proxy start` before members that come and go.
 
 use super::daemon::{Member, cluster, grpc_proxy, single};
-use super::watch::{read, watch};
+use super::watch::{read, shares_a_large_event, watch};
 use rusd::pb::etcdserverpb as rpc;
 use std::time::{Duration, Instant};
 
@@ -55,6 +55,12 @@ async fn a_hundred_watchers_cost_the_member_one() {
         read(watcher, next, last).await;
     }
     members[0].measures("etcd_debugging_mvcc_watcher_total", "1").await;
+}
+
+#[tokio::test]
+async fn a_large_event_is_in_the_proxy_once_for_all_its_watchers() {
+    let members = [single("").await];
+    shares_a_large_event(&proxy(&members, &[]).await).await;
 }
 
 #[tokio::test]

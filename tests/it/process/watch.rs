@@ -97,10 +97,14 @@ async fn watch_responses_of_several_revisions_are_bounded_with_their_previous_va
 
 #[tokio::test]
 async fn a_large_event_is_in_memory_once_for_all_its_watchers() {
-    let member = single("").await;
+    shares_a_large_event(&single("").await).await;
+}
+
+/// `member` may be a proxy.
+pub(super) async fn shares_a_large_event(member: &Member) {
     let mut streams = Vec::new();
     for _ in 0..150 {
-        streams.push(watch(&member, 0).await);
+        streams.push(watch(member, 0).await);
     }
     let before = member.anonymous_memory_mib();
     let revision = member.put_bytes("watched/k", 1_400_000).await.unwrap();
