@@ -204,6 +204,9 @@ fn own() -> Version {
 
 fn refusal(why: &str, cluster: &str, target: &str, fits: Option<Version>) -> String {
     let fits = fits.map_or(String::new(), |Version { major, minor }| {
+        if !release::minor_names().any(|known| known == format!("{major}.{minor}")) {
+            return format!("; this rusd cannot be etcd {major}.{minor}");
+        }
         format!(
             "; --etcd-version={major}.{minor} would fit. Beside etcd members, name their exact \
              release: `etcdctl endpoint status` and their /version show it"
@@ -219,6 +222,14 @@ fn refusal(why: &str, cluster: &str, target: &str, fits: Option<Version>) -> Str
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refusal_advises_only_a_version_that_rusd_can_be() {
+        let advises = |minor| {
+            refusal("", "", "", Some(Version { major: 3, minor })).contains("--etcd-version")
+        };
+        assert_eq!([7, 99].map(advises), [true, false]);
+    }
 
     fn version(text: &str) -> Version {
         Version::parse(text).unwrap()

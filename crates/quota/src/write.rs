@@ -2,8 +2,8 @@
 
 use rusd_mvcc::size::row_cost;
 
-/// Bytes of a row beside its key and value, with a lease and large revisions.
-const ROW_OVERHEAD_BYTES: usize = 32;
+/// Bytes of a row's encoded fields beside its key and value, with a lease and large revisions.
+const ROW_FIELDS_BYTES: usize = 32;
 /// Bytes of the key under which the database file has a row.
 const REVISION_KEY_BYTES: usize = 17;
 /// Largest row that counts as a Kubernetes lease, or as its record of compactions.
@@ -29,7 +29,7 @@ pub struct Put<'a> {
 impl Put<'_> {
     fn row_bytes(&self) -> i64 {
         match self.value_bytes {
-            Some(value) => (self.key.len() + value + ROW_OVERHEAD_BYTES) as i64,
+            Some(value) => (self.key.len() + value + ROW_FIELDS_BYTES) as i64,
             None => self.replaced_bytes.unwrap_or(0).into(),
         }
     }

@@ -107,8 +107,10 @@ impl rpc::maintenance_server::Maintenance for Service {
         let (hash, revision, compact_revision) =
             self.blocking(move |reads| reads.hash_kv(requested)).await?;
         let header = Some(self.0.header_at(revision));
+        // As in etcd, the hash of a compaction at revision 0 is the response to a request for 0.
+        let is_stored = self.0.reads.reader.hashes().iter().any(|it| it.revision == requested);
         let hash_revision = match release::minor().has_online_downgrade {
-            true if requested == 0 => revision,
+            true if requested == 0 && !is_stored => revision,
             true => requested,
             false => 0,
         };
@@ -195,7 +197,7 @@ impl Service {
     }
 }
 
-/// An alarm as protobuf's compact text format prints it, trailing blank included.
+/// An alarm as protobuf's compact text format prints it: with a trailing blank, before 3.7.
 fn alarm_text(alarm: &rpc::AlarmMember) -> String {
     let mut text = String::new();
     if alarm.member_id != 0 {
@@ -206,7 +208,7 @@ fn alarm_text(alarm: &rpc::AlarmMember) -> String {
         Ok(kind) => text.push_str(&format!("alarm:{} ", kind.as_str_name())),
         Err(_) => text.push_str(&format!("alarm:{} ", alarm.alarm)),
     }
-    text
+    if release::minor().number >= 7 { text.trim_end().to_owned() } else { text }
 }
 
 fn signed(bytes: u64) -> i64 {

@@ -519,6 +519,10 @@ func normal(m proto.Message, ids bool) {
 		sort.Slice(r.Keys, func(i, j int) bool { return bytes.Compare(r.Keys[i], r.Keys[j]) < 0 })
 	case *pb.StatusResponse:
 		r.DbSize, r.DbSizeInUse, r.RaftIndex, r.RaftAppliedIndex = 0, 0, 0, 0
+		for i, text := range r.Errors {
+			// Each build of etcd 3.7 has one or two blanks between fields: Go's protobuf varies them on purpose.
+			r.Errors[i] = strings.ReplaceAll(text, "  ", " ")
+		}
 		if !ids {
 			r.Leader, r.RaftTerm = 0, 0
 		}
