@@ -31,6 +31,10 @@ type sample struct {
 	Database float64 `json:"of_it_database_file,omitempty"`
 	Disk     float64 `json:"mib_on_disk,omitempty"`
 	Switches float64 `json:"context_switches_per_request,omitempty"`
+	// Anonymous is the memory that the kernel cannot reclaim, and Group that of control groups, with the page cache.
+	Anonymous float64 `json:"peak_anonymous_mib,omitempty"`
+	Group     float64 `json:"control_group_mib,omitempty"`
+	Longest   float64 `json:"longest_ms,omitempty"`
 	// Device is from the block device's counter, and Written from /proc/PID/io.
 	Device float64 `json:"mib_written_to_device_per_1000,omitempty"`
 	// Took are milliseconds, where a run has too few of them for a quantile: those of all rounds go together.
@@ -64,6 +68,7 @@ func (s sample) String() string {
 	}{
 		{"%.0f/s", s.Rate}, {"p50 %.2f ms", s.P50}, {"p99 %.2f ms", s.P99}, {"%.0f MiB", s.RSS}, {"%.3g CPU s/1000", s.CPU},
 		{"%.3g MiB written/1000", s.Written}, {"%.3g MiB to the device/1000", s.Device}, {"%.3g switches each", s.Switches},
+		{"%.0f MiB anonymous", s.Anonymous}, {"%.0f MiB in the group", s.Group}, {"longest %.0f ms", s.Longest},
 		{"%.0f MiB on disk", s.Disk}, {"median %.0f ms", quantile(s.Took, 0.5)},
 	} {
 		if of.value > 0 {
@@ -81,6 +86,7 @@ func measure(r row, s server, tools string) (got sample, err error) {
 			got = r.serverless(r)
 			return
 		}
+		s.env = slices.Concat(s.env, r.env)
 		if r.as != "" {
 			s.env = append(slices.Clone(s.env), "RUSD_ETCD_VERSION="+r.as)
 		}

@@ -124,6 +124,12 @@ var sections = []section{
 		{"Failover when the leader's disk stalls", stalled, "", p50},
 		{"Put p99 while a follower's disk stalls", stalled, besideFollower, p99},
 	}},
+	{title: "Memory", text: "The Kubernetes workload, with each member in a control group. A group's total includes the page " +
+		"cache, of which the kernel reclaims nothing without a limit. The smallest container is the least of some limits from 48 " +
+		"to 1,024 MiB with which 2,000 nodes get a write p99 under 50 ms. The 250 watchers of a large key read nothing while " +
+		"it changes four times; rusd has `--memory-limit=256Mi`.", figures: memoryFigures},
+	{title: "Requested maintenance", text: "300,000 keys of 1 KiB are written twice. Then a client compacts, defragments and " +
+		"takes a snapshot, while another sends 100 puts a second.", figures: maintenanceFigures},
 	{title: "Large stores", text: "The store has a million keys with 1 KiB values, unless stated. [Scale](scale.md) has larger ones.", figures: []selection{
 		{"Restart after SIGKILL", largeStart, "", p50},
 		{"RSS after that restart", largeStart, "", peakMemory},
@@ -145,6 +151,22 @@ var sections = []section{
 		{"Put p99 during compaction", compacting, besideIt, p99},
 	}},
 }
+
+// The page shows these two groups whole.
+var (
+	memoryFigures = []selection{
+		{"5,000 nodes: anonymous memory", kubernetesMemory, "", anonymousMemory},
+		{"5,000 nodes: with the page cache", kubernetesMemory, "", groupMemory},
+		{"2,000 nodes: smallest container for a member", smallestContainer, "", groupMemory},
+		{"RSS with 250 watchers of a 2.3 MB key", largeKeyRow, "", peakMemory},
+	}
+	maintenanceFigures = []selection{
+		{"Defragmentation of 400 MiB", requestedRow, "", p50},
+		{"Physical compaction of 300,000 revisions", requestedRow, requestedCompact, p50},
+		{"Longest put during the defragmentation", requestedRow, duringDefrag, longest},
+		{"Longest put during a snapshot", requestedRow, duringSnapshot, longest},
+	}
+)
 
 // headlines are the ten figures that lead the page, and make the README's chart.
 var headlines = []selection{
@@ -195,7 +217,7 @@ func (c comparison) texts() (rusd, reference string) {
 	switch {
 	case c.column == requestsPerSecond:
 		unit = "/s"
-	case c.column == peakMemory || c.column == onDisk:
+	case slices.Contains([]string{peakMemory, anonymousMemory, groupMemory, onDisk}, c.column):
 		unit = " MiB"
 	case c.column == writtenPerThousand || c.column == devicePerThousand:
 		unit, divisor = " KiB", 1000.0/1024 // Per request.
@@ -263,6 +285,9 @@ func render(r results) map[string]string {
 	leading := r.selected(headlines)
 	var page strings.Builder
 	page.WriteString(pageHead + r.table(leading))
+	if figures := r.selected(slices.Concat(memoryFigures, maintenanceFigures)); len(figures) > 0 {
+		page.WriteString("\n## Memory and requested maintenance\n\n" + r.table(figures))
+	}
 	var noBetter []comparison
 	for _, s := range sections {
 		noBetter = append(noBetter, slices.DeleteFunc(r.selected(s.figures), comparison.better)...)

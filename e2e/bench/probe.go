@@ -62,7 +62,8 @@ func (c *cluster) probe(p probe, when string, meanwhile func()) (s sample) {
 	failed := step.Try(meanwhile)
 	in.Close()
 	step.Must(errors.Join(failed, out.Decode(&took), sender.Wait()))
-	return sample{Row: fmt.Sprintf("– %s at %d/s %s", p.kind, p.pace, when), P50: quantile(took, 0.5), P99: quantile(took, 0.99), RSS: c.peak()}
+	return sample{Row: fmt.Sprintf("– %s at %d/s %s", p.kind, p.pace, when), P50: quantile(took, 0.5), P99: quantile(took, 0.99),
+		Longest: quantile(took, 1), RSS: c.peak()}
 }
 
 // sendProbes goes on until the standard input ends, and prints the milliseconds of each request. Each is sent when its

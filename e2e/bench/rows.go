@@ -26,6 +26,7 @@ type row struct {
 	own      func(*cluster, row) sample
 	oneCore  bool     // the callers share one, and leave the server the others
 	flags    []string // of both servers
+	env      []string // of both servers
 	as       string   // the version that rusd is, if it matters
 
 	kubernetes *k8s.Config // the workload of a Kubernetes case, whose cluster has mutual TLS
@@ -56,7 +57,7 @@ func rowsOf(o options) []row {
 	noSlower := goal{"", p50, 1, ofEtcd}
 	// A hundred keys are loaded with each entry. So the log is let go of as if they had come one by one.
 	shortLog := []string{"--snapshot-count", "1000"}
-	return slices.Concat(kubernetesRows(o.nodes, o.seconds), overheadRows(o.nodes, o.seconds), []row{
+	return slices.Concat(kubernetesRows(o.nodes, o.seconds), overheadRows(o.nodes, o.seconds), memoryRows(o.nodes, o.seconds), []row{
 		{name: "put, 1 client", clients: 1, total: 500, turns: 30, args: putArgs("put"),
 			goals: []goal{{"", requestsPerSecond, 1.6, ofEtcd}, {"", cpuPerThousand, 0.3, ofEtcd}}},
 		{name: "put, 1 client, values of 3,000 bytes", clients: 1, total: 500, turns: 10, args: append(putArgs("put"), "--val-size=3000")},
@@ -101,6 +102,7 @@ func rowsOf(o options) []row {
 		{name: fmt.Sprintf("SIGKILL to first read, %d keys", o.keys), total: o.keys, own: restart},
 
 		// Beside other work.
+		requestedMaintenance,
 		{name: "other work: compaction of a million versions", total: 1_000_000, own: compaction, asked: true,
 			goals: []goal{unnoticed}},
 		{name: idleCompaction, total: 1_000_000, own: compactionAlone, asked: true, goals: []goal{noSlower}},

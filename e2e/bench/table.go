@@ -37,6 +37,9 @@ const (
 	writtenPerThousand = "MiB written per 1,000"
 	devicePerThousand  = "MiB to the device per 1,000"
 	contextSwitches    = "Context switches each"
+	anonymousMemory    = "Peak anonymous MiB"
+	groupMemory        = "Control group MiB"
+	longest            = "Longest ms"
 	onDisk             = "MiB on disk"
 )
 
@@ -46,6 +49,9 @@ var columns = []column{
 	{p99, "%.2f", func(s sample) float64 { return s.P99 }, 0.99},
 	{cpuPerThousand, "%.3g", func(s sample) float64 { return s.CPU }, 0},
 	{peakMemory, "%.0f", func(s sample) float64 { return s.RSS }, 0},
+	{anonymousMemory, "%.0f", func(s sample) float64 { return s.Anonymous }, 0},
+	{groupMemory, "%.0f", func(s sample) float64 { return s.Group }, 0},
+	{longest, "%.0f", func(s sample) float64 { return s.Longest }, 0},
 	{writtenPerThousand, "%.2f", func(s sample) float64 { return s.Written }, 0},
 	{devicePerThousand, "%.2f", func(s sample) float64 { return s.Device }, 0},
 	{contextSwitches, "%.2f", func(s sample) float64 { return s.Switches }, 0},

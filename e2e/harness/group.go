@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 
 	"rusd/e2e/step"
 )
@@ -21,6 +22,9 @@ var groupFiles = []map[string]string{
 	{"max": "memory.max", "peak": "memory.peak", "kills": "memory.events"},
 }
 
+// groups numbers those of this process.
+var groups atomic.Int64
+
 // MemoryGroup makes one with so many bytes, which goes with Close. It needs root.
 func MemoryGroup(bytes int64) *Group {
 	root, files := "/sys/fs/cgroup", groupFiles[1]
@@ -30,7 +34,7 @@ func MemoryGroup(bytes int64) *Group {
 		// It may be there already.
 		os.WriteFile(filepath.Join(root, "cgroup.subtree_control"), []byte("+memory"), 0)
 	}
-	g := &Group{dir: filepath.Join(root, fmt.Sprintf("judge-%d", os.Getpid())), files: files}
+	g := &Group{dir: filepath.Join(root, fmt.Sprintf("judge-%d-%d", os.Getpid(), groups.Add(1))), files: files}
 	step.Mustf(os.Mkdir(g.dir, 0o755), "a control group")
 	step.Mustf(os.WriteFile(filepath.Join(g.dir, files["max"]), fmt.Append(nil, bytes), 0), "its limit")
 	return g

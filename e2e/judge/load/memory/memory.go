@@ -18,6 +18,7 @@ import (
 
 	"rusd/e2e/harness"
 	"rusd/e2e/step"
+	"rusd/e2e/workload"
 )
 
 var Command = harness.Command{
@@ -124,6 +125,12 @@ func run(f *harness.Flags) {
 	only := f.Only("callers")
 	given := f.Int64("given", 0, "MiB for --memory-limit; 0: the member decides")
 	f.Parse()
+	if only.Matches(largeKeyPart) {
+		step.During(largeKeyPart, func() { watchLargeKey(f.Rusd) })
+	}
+	if !slices.ContainsFunc(callers, func(c caller) bool { return only.Matches(c.name) }) {
+		return
+	}
 	group := harness.MemoryGroup(*limit * mib)
 	defer group.Close()
 	nodes := harness.Cluster(harness.Opts{Bins: []string{f.Rusd}, Extra: []string{"--quota-backend-bytes", "8589934592",
@@ -188,6 +195,22 @@ func run(f *harness.Flags) {
 	}
 	if p99 > putLimit {
 		step.Failf("small puts waited")
+	}
+}
+
+const largeKeyPart = "watch one large key"
+
+// watchLargeKey allows a member a quarter more than its --memory-limit.
+func watchLargeKey(program string) {
+	const limitMiB = 256
+	nodes := harness.Cluster(harness.Opts{Bins: []string{program}, Extra: []string{workload.LargeKeyFlag, fmt.Sprint("--memory-limit=", limitMiB*mib)}})
+	defer harness.Discard(nodes)
+	step.Must(harness.StartAll(nodes, time.Minute))
+	workload.WatchLargeKey(nodes[0])
+	peak := nodes[0].PeakRSS() / mib
+	fmt.Printf("%d who %s: all got every event; %d MiB at most\n", workload.LargeKeyWatchers, largeKeyPart, peak)
+	if peak > limitMiB*5/4 {
+		step.Failf("the member needed more than %d MiB", limitMiB*5/4)
 	}
 }
 
