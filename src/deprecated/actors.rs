@@ -30,7 +30,7 @@ use rusd_state::replica::ReplicatedState;
 use rusd_storage::checkpoint::Checkpoint;
 use rusd_storage::checkpointer::Store;
 use rusd_storage::engine::Current;
-use rusd_storage::wal::{Spare, Wal, WalReader};
+use rusd_storage::wal::{SegmentPreallocator, Wal, WalReader};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -195,7 +195,7 @@ impl Corruption {
 #[derive(Clone)]
 pub struct DiskKeeperDeps {
     pub dir: PathBuf,
-    pub spare: Arc<Spare>,
+    pub spare: Arc<SegmentPreallocator>,
     pub shared: Arc<Published>,
     pub transport: Transport,
     pub clock: Arc<dyn Clock>,

@@ -52,7 +52,7 @@ use rusd_state::lease::renewals::Renewals;
 use rusd_storage::engine::Current;
 use rusd_storage::image::{Image, StoreImage};
 use rusd_storage::markers::{LostEntryMarker, Outvoted, UnverifiedMarker};
-use rusd_storage::wal::Spare;
+use rusd_storage::wal::SegmentPreallocator;
 use rusd_transport::tls::Connector;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -494,7 +494,7 @@ impl Base<'_> {
         &self,
         state: Publisher<PublishedDisk>,
         dir: PathBuf,
-        spare: Arc<Spare>,
+        spare: Arc<SegmentPreallocator>,
         transport: &Transport,
         files: MemberFiles,
     ) -> DiskHandle {

@@ -3,7 +3,7 @@
 
 use crate::backend::{BackendError, PinUsage};
 use crate::contents::{Contents, Slot};
-use crate::read_snapshot::Moment;
+use crate::read_snapshot::ReadSnapshot;
 use crate::row::KVS;
 use crate::select::{Selected, WHOLE_BYTES_MAX, header};
 use crate::versions::Versions;
@@ -30,7 +30,7 @@ pub enum Listed {
 
 /// The rows of an answer, in its order.
 pub struct Listing {
-    moment: Moment,
+    moment: ReadSnapshot,
     /// Those that are left.
     versions: Versions,
     /// Buffers for chunks, the last used first; each is free once it was sent. The thread that
@@ -59,7 +59,7 @@ impl Listing {
         let Selected { versions, current, at, more, count, .. } = selected;
         let response =
             rpc::RangeResponse { header: Some(header(current)), kvs: Vec::new(), more, count };
-        let moment = Moment::new(slot, shared, at, versions.len())?;
+        let moment = ReadSnapshot::new(slot, shared, at, versions.len())?;
         Ok(Ok(Self { moment, versions, buffers: Default::default(), response }))
     }
 

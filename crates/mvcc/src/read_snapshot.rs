@@ -7,7 +7,7 @@ use crate::version_chain::KeyVersion;
 use bytes::Bytes;
 use std::sync::Arc;
 
-pub(super) struct Moment {
+pub(super) struct ReadSnapshot {
     /// Where readers have the store.
     slot: Arc<Slot>,
     shared: Arc<Contents>,
@@ -18,7 +18,7 @@ pub(super) struct Moment {
     len: usize,
 }
 
-impl Moment {
+impl ReadSnapshot {
     /// That of revision `at`, which `shared` still has, for so many rows.
     pub(super) fn new(
         slot: &Arc<Slot>,

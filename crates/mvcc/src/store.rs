@@ -267,7 +267,7 @@ impl Store {
             if let Some(before) = before {
                 let now = Revision { main: self.revision, sub: at as i64 };
                 let now = (!delete).then_some((now, &change.row));
-                self.shared.cache.follow(before.revision, now);
+                self.shared.cache.replace(before.revision, now);
             }
             if let Some(observer) = &self.observer {
                 observer.changed(self.revision, &change.key, Usage::of_change(change, before));

@@ -42,7 +42,7 @@ const MARKS: &str = "/rusd/marks";
 const STORE: &str = "/rusd/store";
 const CONFIRM: &str = "/rusd/store/confirm";
 /// By which the sender applies entries.
-const X_RULES: HeaderName = HeaderName::from_static("x-rusd-rules");
+const X_APPLY_VERSION: HeaderName = HeaderName::from_static("x-rusd-rules");
 /// 128 random bits in hexadecimal, new for each request for a store.
 const X_TOKEN: HeaderName = HeaderName::from_static("x-rusd-token");
 /// Two indexes, or a token.
@@ -73,7 +73,7 @@ pub struct Fetched {
     pub donor: MemberId,
 }
 
-fn rules() -> String {
+fn apply_version() -> String {
     format!("{} {} {}", env!("CARGO_PKG_VERSION"), digest::RULES, release::name())
 }
 
@@ -104,7 +104,9 @@ impl Stores {
 
     fn headers(&self, to: &Member) -> HeaderMap {
         let mut headers = self.transport.headers_for(MemberId(to.id));
-        headers.extend(HeaderValue::from_str(&rules()).ok().map(|value| (X_RULES, value)));
+        headers.extend(
+            HeaderValue::from_str(&apply_version()).ok().map(|value| (X_APPLY_VERSION, value)),
+        );
         headers
     }
 
@@ -274,7 +276,7 @@ async fn tell_marks(
     mut question: Bytes,
 ) -> Result<Bytes, StatusCode> {
     answering.admit(&headers)?;
-    if wire::text(&headers, &X_RULES) != rules() {
+    if wire::text(&headers, &X_APPLY_VERSION) != apply_version() {
         return Err(StatusCode::NOT_FOUND);
     }
     let (reply, answer) = oneshot::channel();

@@ -233,12 +233,12 @@ impl Checkpoint {
         let index = prepared.index;
         match prepared.tree {
             Tree::Other(replacement) => self.rename(&replacement, index, engine)?,
-            Tree::Grown(grown) => self.flip(*grown, index, engine)?,
+            Tree::Grown(grown) => self.commit_meta_page(*grown, index, engine)?,
         }
         if let Some(current) = &self.current {
             engine.wrote_origin(Fingerprint::of(&current.file)?.whole());
             let last_level = LastLevel::of(&self.path(), current.file.clone(), &current.pins);
-            engine.rest_on(last_level.map_err(ImportError::File)?)?;
+            engine.set_last_level(last_level.map_err(ImportError::File)?)?;
             self.superseded.retain(|file| superseded::invalidate(file).is_err());
         }
         Ok(())
@@ -292,7 +292,7 @@ impl Checkpoint {
         dir.map_err(|source| CheckpointError::Io { path: self.dir.clone(), source })
     }
 
-    fn flip(&mut self, grown: Grown, index: u64, engine: &Engine) -> Result<()> {
+    fn commit_meta_page(&mut self, grown: Grown, index: u64, engine: &Engine) -> Result<()> {
         let path = self.path();
         let io = |source| CheckpointError::Io { path: path.clone(), source };
         let Some(current) = &mut self.current else { unreachable!("it was grown in a file") };

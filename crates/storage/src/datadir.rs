@@ -165,7 +165,7 @@ impl DataDir {
         newest_engine(&self.member())
     }
 
-    /// Where the engine is that is made from a leader's snapshot at `index`. The one before stays
+    /// The directory of the engine for a snapshot or a repair at `index`. The one before stays
     /// for as long as it is read.
     pub fn engine_at(&self, index: u64) -> PathBuf {
         // A store may be exchanged for one of the same index, and the newest has the highest name.

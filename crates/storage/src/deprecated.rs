@@ -1,9 +1,10 @@
 //! Former public items, kept so that programs compile. Only `rusd::storage` imports this module.
 #![allow(deprecated)]
 
-use crate::engine::Engine;
+use crate::engine::{Engine, LastLevel};
 use crate::file_identity::{Fingerprint, Origin};
 use bytes::Bytes;
+use rusd_mvcc::backend::BackendError;
 use std::fs::File;
 use std::path::Path;
 
@@ -135,5 +136,13 @@ pub mod startup {
             required_index: plan.required_index,
             ignored_note: plan.ignored_note,
         })
+    }
+}
+
+#[doc(hidden)]
+impl Engine {
+    #[deprecated]
+    pub fn rest_on(&self, last_level: LastLevel) -> Result<(), BackendError> {
+        self.set_last_level(last_level)
     }
 }

@@ -45,7 +45,7 @@ pub enum ImportError {
 /// Whether a file is looked through before it is relied on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trust {
-    /// rusd wrote it last, and has not lost it from sight.
+    /// It needs no verification: rusd wrote it last, or checked it when it was received.
     Known,
     /// Anybody may have.
     Unknown,
@@ -86,7 +86,7 @@ pub fn import(path: &Path, file: &File, trust: Trust, engine: &Engine) -> Result
         }
     }
     let last_level = LastLevel::of(path, Arc::new(file.try_clone()?), &Pins::default())?;
-    engine.rest_on(last_level)?;
+    engine.set_last_level(last_level)?;
     let last = Batch { ops: pending, consistent_index: index, term, revision, ..Batch::default() };
     engine.submit_origin(last, origin)?;
     let took = SystemClock.now().duration_since(begun);
@@ -236,7 +236,7 @@ mod tests {
         let same = Arc::new(db.try_clone().unwrap());
         let last_level = LastLevel::of(Path::new("db"), same, &Pins::default()).unwrap();
         assert!(!filled.lacks(Some(&last_level)));
-        filled.rest_on(last_level).unwrap();
+        filled.set_last_level(last_level).unwrap();
         let rows = [Bucket::Key, Bucket::Lease, Bucket::Meta].map(|bucket| count(&filled, bucket));
         assert_eq!(rows, [9_000, 1, 2]);
         let origin = Fingerprint::of(&db).unwrap().whole();

@@ -30,7 +30,7 @@ use rusd_obs::metrics::metrics;
 use rusd_rafthttp::Transport;
 use rusd_rafthttp::disk_notice::DiskNotifier;
 use rusd_storage::space::{self, RESERVE_MARGINS, RESUME_MARGINS};
-use rusd_storage::wal::{MissingSegment, Spare};
+use rusd_storage::wal::{MissingSegment, SegmentPreallocator};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -55,7 +55,7 @@ const GRACE_BYTES: u64 = 1024 * 1024;
 pub(crate) struct DiskKeeperLinks {
     /// The directory of the database file.
     pub dir: PathBuf,
-    pub spare: Arc<Spare>,
+    pub spare: Arc<SegmentPreallocator>,
     /// Shared only with the actor that replaces this one after a panic.
     pub shared: Arc<Publisher<PublishedDisk>>,
     pub shutdown: ShutdownHandle,

@@ -14,7 +14,7 @@ use rusd_base::clock::Clock;
 use rusd_base::limits::LOG_UNSAVED_BYTES_MAX;
 use rusd_pb::raftpb::{ConfState, Entry};
 use rusd_raft::effect::WalWrite;
-use rusd_storage::wal::{Spare, Wal, WalError};
+use rusd_storage::wal::{SegmentPreallocator, Wal, WalError};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
@@ -73,7 +73,7 @@ struct Writer {
 /// RaftActor's end of the queue. When it is dropped, the thread finishes its jobs and exits.
 pub(super) struct LogWriter {
     writer: Arc<Writer>,
-    spare: Arc<Spare>,
+    spare: Arc<SegmentPreallocator>,
     clock: Arc<dyn Clock>,
     thread: Option<JoinHandle<()>>,
 }

@@ -139,7 +139,7 @@ async fn rows(member: &mut Member) -> Vec<Vec<u8>> {
     let engine = Engine::open(&dir.join("fjall"), id, fatal).unwrap().engine;
     let path = dir.join("snap/db");
     let file = Arc::new(File::open(&path).unwrap());
-    engine.rest_on(LastLevel::of(&path, file, &Pins::default()).unwrap()).unwrap();
+    engine.set_last_level(LastLevel::of(&path, file, &Pins::default()).unwrap()).unwrap();
     let mut rows = Vec::new();
     let visit = &mut |key: &[u8], _: &_| {
         rows.push(key.to_vec());

@@ -69,7 +69,7 @@ pub struct Machine {
     downgrade: Option<String>,
     pub(super) auth: AuthStore,
     pub(super) quota: Quota,
-    /// See [`Options`], as the next.
+    /// The patch release of etcd 3.5 by whose rules entries are applied.
     pub(super) patch: u32,
     learners_max: usize,
     size: Size,
@@ -231,7 +231,7 @@ impl Machine {
         self.damage.get_or_insert(reason);
     }
 
-    /// Why the next entry cannot be applied, if that is known.
+    /// [`Machine::damage`], or else an error that has stopped the engine. Both end all applying.
     pub fn failure(&self) -> Option<BackendError> {
         self.damage.clone().or_else(|| self.backend.0.failure())
     }
@@ -247,7 +247,7 @@ impl Machine {
         self.backend.0.flaw()
     }
 
-    /// Damage met while applying. From then on nothing is applied.
+    /// An error of the storage that an entry has met. From then on nothing is applied.
     pub fn damage(&self) -> Option<&BackendError> {
         self.damage.as_ref()
     }
@@ -459,7 +459,7 @@ impl Machine {
         if let Err(damage) = self.size.change(&*self.backend.0, &ops) {
             self.damage = Some(damage);
         }
-        self.size.settle(self.store.key_cost(), self.leases.cost());
+        self.size.recompute(self.store.key_cost(), self.leases.cost());
         self.publish_size();
         let size_bytes = self.size.on_disk();
         self.backend.0.submit(Batch { ops, consistent_index, term, revision, size_bytes });

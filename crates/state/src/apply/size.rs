@@ -41,7 +41,7 @@ impl Size {
             others.insert(bucket, cost);
         }
         let mut size = Self { others, in_use: 0, on_disk: backend.size_bytes() };
-        size.settle(key_cost, lease_cost);
+        size.recompute(key_cost, lease_cost);
         Ok(size)
     }
 
@@ -66,7 +66,7 @@ impl Size {
     }
 
     /// The size after an entry.
-    pub(super) fn settle(&mut self, key_cost: u64, lease_cost: u64) {
+    pub(super) fn recompute(&mut self, key_cost: u64, lease_cost: u64) {
         let costs = self.others.values().copied().chain([key_cost, lease_cost]);
         self.in_use = size::in_use(costs);
         self.on_disk = size::on_disk(self.in_use, self.on_disk);

@@ -83,7 +83,7 @@ pub enum Replacement {
     Store(Box<Received>, CatchUp),
 }
 
-/// What is made of the database that came with a leader's snapshot.
+/// The store that is opened on a leader's snapshot, or on the copy of a repair.
 pub struct Fresh {
     pub checkpoint: Checkpoint,
     pub engine: Arc<Engine>,

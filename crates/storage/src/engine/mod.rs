@@ -117,22 +117,21 @@ impl Position {
 
 /// All rows as of one moment: those in memory up to a batch, over those in tables.
 #[derive(Clone)]
-struct Moment {
+struct EngineSnapshot {
     /// Where new rows go. It goes on growing: `number` says what of it belongs to the moment.
     active: Arc<Memtable>,
     /// What is on its way to tables.
     sealed: Option<Arc<Memtable>>,
     /// Revisions that compactions have taken out; tables and the last level may have them still.
     removed: Arc<Memtable>,
-    /// Of these, what the file's next state is made without.
-    leaving: Option<Arc<Memtable>>,
+    /// Those that the running checkpoint removes from the database file.
+    checkpoint_tombstones: Option<Arc<Memtable>>,
     /// The tables before that. What it sees stays on the disk.
     tables: Arc<TablesSnapshot>,
     /// Below all tables: it alone has the revisions that it covers.
     last_level: Option<Arc<LastLevel>>,
-    /// What a batch gave as the size of the file when its newest state was begun; the highest
-    /// number if none was since the start.
-    size_then: u64,
+    /// Estimated size of the file when the latest checkpoint began; `u64::MAX` before the first.
+    size_at_checkpoint_start: u64,
     /// The same for the state that is complete. Growth since then is not in the file yet.
     size_in_file: u64,
     /// Of the newest batch.
@@ -140,14 +139,18 @@ struct Moment {
     position: Position,
 }
 
-impl Moment {
+impl EngineSnapshot {
     fn removed_rows(&self) -> usize {
-        self.removed.len() + self.leaving.as_ref().map_or(0, |leaving| leaving.len())
+        self.removed.len()
+            + self
+                .checkpoint_tombstones
+                .as_ref()
+                .map_or(0, |checkpoint_tombstones| checkpoint_tombstones.len())
     }
 
     /// Whether no state of the file was begun since the start.
     fn is_starting(&self) -> bool {
-        self.size_then == u64::MAX
+        self.size_at_checkpoint_start == u64::MAX
     }
 
     fn may_remove(&self) -> bool {
@@ -188,10 +191,10 @@ struct Inner {
     seen: LiveSnapshots,
     pins: PinCounters,
     /// Held to copy it, or to put another into its place; never across I/O or a caller's code.
-    now: RwLock<Moment>,
+    now: RwLock<EngineSnapshot>,
     /// Held while a batch is added to the memtable, and while that is sealed. Taken before
     /// `now`.
-    desk: Mutex<Progress>,
+    progress: Mutex<Progress>,
     /// The writer waits here for rows.
     work: Condvar,
     /// `submit` waits here for room, `flush` for its turn.
@@ -261,8 +264,8 @@ impl Inner {
         // IMPORTANT: before a batch is dropped, whose rows a reader would take for absent.
         self.failure.get_or_init(|| BackendError(reason.clone()));
         {
-            let mut desk = self.desk.lock();
-            desk.failed.get_or_insert_with(|| reason.clone());
+            let mut progress = self.progress.lock();
+            progress.failed.get_or_insert_with(|| reason.clone());
             self.done.notify_all();
             self.work.notify_all();
         }
@@ -275,7 +278,6 @@ impl Inner {
         self.flaw.get_or_init(|| flaw.clone());
     }
 
-    /// The keyspace of a bucket's rows.
     /// Calls into fjall, which may panic over what it finds.
     fn guarded<T, E: std::fmt::Display>(
         &self,
@@ -315,14 +317,14 @@ impl Engine {
     fn start(dir: &Path, found: open::OnDisk, on_fatal: OnFatal) -> Result<Engine, EngineError> {
         let open::OnDisk { db, revisions, state, position, last_level, newest } = found;
         let seen = LiveSnapshots::default();
-        let now = Moment {
+        let now = EngineSnapshot {
             active: Arc::default(),
             sealed: None,
             removed: Arc::default(),
-            leaving: None,
+            checkpoint_tombstones: None,
             tables: seen.take(&db, [&revisions, &state], |tables| tables),
             last_level: None,
-            size_then: u64::MAX,
+            size_at_checkpoint_start: u64::MAX,
             size_in_file: u64::MAX,
             number: 0,
             position,
@@ -335,7 +337,7 @@ impl Engine {
             seen,
             pins: PinCounters::default(),
             now: RwLock::new(now),
-            desk: Mutex::default(),
+            progress: Mutex::default(),
             work: Condvar::new(),
             done: Condvar::new(),
             origin: origin::open(dir),
@@ -400,13 +402,13 @@ impl Engine {
 
     /// The file has a new state, durably: that of the newest [`Engine::view_for_last_level`], or
     /// one that goes with what is here in any case. The tables give up what it covers.
-    pub fn rest_on(&self, last_level: LastLevel) -> Result<(), BackendError> {
+    pub fn set_last_level(&self, last_level: LastLevel) -> Result<(), BackendError> {
         let last = last_level.last().clone();
         let shared = &*self.shared;
         let before = {
             let mut now = shared.now.write();
-            now.size_in_file = now.size_then;
-            (now.leaving.take(), now.last_level.replace(Arc::new(last_level)))
+            now.size_in_file = now.size_at_checkpoint_start;
+            (now.checkpoint_tombstones.take(), now.last_level.replace(Arc::new(last_level)))
         };
         // Perhaps the last to hold them: not under the lock.
         drop(before);
@@ -452,8 +454,8 @@ impl Engine {
     /// member's SIGTERM finds no new files in it, as with etcd.
     pub fn end(&self) -> Result<(), BackendError> {
         let in_memory = {
-            let desk = self.shared.desk.lock();
-            desk.sealed_bytes + self.shared.now.read().active.bytes()
+            let progress = self.shared.progress.lock();
+            progress.sealed_bytes + self.shared.now.read().active.bytes()
         };
         if in_memory > LEFT_TO_LOG_BYTES_MAX {
             return self.close();
@@ -479,8 +481,8 @@ impl Engine {
 
     fn stop(&self) {
         {
-            let mut desk = self.shared.desk.lock();
-            desk.closed = true;
+            let mut progress = self.shared.progress.lock();
+            progress.closed = true;
             self.shared.work.notify_all();
             self.shared.done.notify_all();
         }
@@ -526,14 +528,14 @@ impl Backend for Engine {
         let shared = &*self.shared;
         let costs = batch.ops.iter().map(|(_, key, value)| Memtable::cost(key, value));
         let bytes: usize = costs.sum();
-        let mut desk = shared.wait_for_capacity(bytes);
-        if desk.is_over() {
+        let mut progress = shared.wait_for_capacity(bytes);
+        if progress.is_over() {
             // The log has what this batch held.
             let index = batch.consistent_index;
             tracing::warn!(index, "the engine has stopped, batch dropped");
             return;
         }
-        desk.lease_changes.record(&batch.ops);
+        progress.lease_changes.record(&batch.ops);
         {
             // Readers go on: they look at no batch beyond the number that they see.
             let now = shared.now.read();
@@ -549,7 +551,7 @@ impl Backend for Engine {
         let mut now = shared.now.write();
         now.number += 1;
         now.position = Position { consistent_index, term, revision, size_bytes };
-        if now.active.bytes() >= MEMTABLE_BYTES && desk.sealed_bytes == 0 {
+        if now.active.bytes() >= MEMTABLE_BYTES && progress.sealed_bytes == 0 {
             shared.work.notify_one();
         }
     }
@@ -559,24 +561,24 @@ impl Backend for Engine {
     }
 
     fn flush(&self) -> Result<(), BackendError> {
-        let mut desk = self.shared.desk.lock();
+        let mut progress = self.shared.progress.lock();
         let target = self.shared.now.read().number;
         loop {
-            if let Some(reason) = &desk.failed {
+            if let Some(reason) = &progress.failed {
                 return Err(BackendError(reason.clone()));
             }
-            if desk.written >= target {
+            if progress.written >= target {
                 return Ok(());
             }
-            if desk.lacks_space {
+            if progress.lacks_space {
                 return Err(BackendError("no space left on device".to_owned()));
             }
-            if desk.closed {
+            if progress.closed {
                 return Err(BackendError("it has stopped, and the log has the rest".to_owned()));
             }
-            desk.wanted = desk.wanted.max(target);
+            progress.wanted = progress.wanted.max(target);
             self.shared.work.notify_one();
-            self.shared.done.wait(&mut desk);
+            self.shared.done.wait(&mut progress);
         }
     }
 

@@ -26,10 +26,10 @@ impl Engine {
     /// Submits the last batch of an import, and then records the imported file's fingerprint. Waits
     /// until both are on the disk.
     pub fn submit_origin(&self, batch: Batch, origin: Bytes) -> Result<(), BackendError> {
-        self.shared.desk.lock().is_importing = true;
+        self.shared.progress.lock().is_importing = true;
         self.submit(batch);
         self.flush()?;
-        self.shared.desk.lock().is_importing = false;
+        self.shared.progress.lock().is_importing = false;
         self.write_origin(Origin { whole: Some(origin), writing: None })?;
         self.sync_origin()
     }

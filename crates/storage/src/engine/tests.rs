@@ -141,7 +141,7 @@ fn reads_its_writes_and_reopens() {
     assert!(opened.engine.lacks(None));
     let path = tmp.path().join("db");
     let file = Arc::new(std::fs::File::open(&path).unwrap());
-    opened.engine.rest_on(LastLevel::of(&path, file, &Pins::default()).unwrap()).unwrap();
+    opened.engine.set_last_level(LastLevel::of(&path, file, &Pins::default()).unwrap()).unwrap();
     assert_eq!(rows(&opened.engine), model);
     opened.engine.verify().unwrap();
     assert_eq!(opened.engine.size_bytes(), 500 * 4096);
@@ -243,7 +243,7 @@ fn the_memtables_are_bounded() {
     let value = vec![5u8; 3 * 1024 * 1024];
     for i in 1..=40 {
         engine.submit(batch(i, leases([(i.to_be_bytes().to_vec(), Some(value.clone()))])));
-        let sealed = engine.shared.desk.lock().sealed_bytes;
+        let sealed = engine.shared.progress.lock().sealed_bytes;
         assert!(sealed + engine.shared.now.read().active.bytes() <= MEMTABLES_BYTES_MAX);
     }
     assert_eq!(rows(&engine).len(), 40);

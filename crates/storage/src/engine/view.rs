@@ -3,7 +3,7 @@
 use super::last_level::{LastLevel, behind, own};
 use super::live_snapshots::TableRows;
 use super::{
-    Engine, Inner, LeaseChanges, Memtable, Moment, RowKey, pin_limit, read_ahead, row_key,
+    Engine, EngineSnapshot, Inner, LeaseChanges, Memtable, RowKey, pin_limit, read_ahead, row_key,
 };
 use bytes::Bytes;
 use rusd_bbolt::Cursor;
@@ -22,7 +22,7 @@ const PREFETCHED_MIN: usize = 16;
 #[derive(Clone)]
 pub struct View {
     pub(super) shared: Arc<Inner>,
-    pub(super) moment: Moment,
+    pub(super) moment: EngineSnapshot,
 }
 
 impl std::fmt::Debug for View {
@@ -34,7 +34,7 @@ impl std::fmt::Debug for View {
 impl Engine {
     /// What was submitted before the call.
     pub fn view(&self) -> Result<View, BackendError> {
-        match &self.shared.desk.lock().failed {
+        match &self.shared.progress.lock().failed {
             Some(reason) => Err(BackendError(reason.clone())),
             None => Ok(self.view_now()),
         }
@@ -49,19 +49,22 @@ impl Engine {
     /// [`Engine::view_for_last_level`], and the leases that differ from the view before.
     pub fn begin_checkpoint(&self) -> Result<(View, LeaseChanges), BackendError> {
         // IMPORTANT: nothing is added meanwhile.
-        let mut desk = self.shared.desk.lock();
-        if let Some(reason) = &desk.failed {
+        let mut progress = self.shared.progress.lock();
+        if let Some(reason) = &progress.failed {
             return Err(BackendError(reason.clone()));
         }
         let mut now = self.shared.now.write();
         let removed = std::mem::take(&mut now.removed);
-        match &now.leaving {
+        match &now.checkpoint_tombstones {
             // The state that was to be made without them never came.
-            Some(leaving) => removed.copy_to(leaving),
-            None => now.leaving = Some(removed),
+            Some(checkpoint_tombstones) => removed.copy_to(checkpoint_tombstones),
+            None => now.checkpoint_tombstones = Some(removed),
         }
-        now.size_then = now.position.size_bytes;
-        Ok((View { shared: self.shared.clone(), moment: now.clone() }, desk.lease_changes.take()))
+        now.size_at_checkpoint_start = now.position.size_bytes;
+        Ok((
+            View { shared: self.shared.clone(), moment: now.clone() },
+            progress.lease_changes.take(),
+        ))
     }
 
     pub(super) fn view_now(&self) -> View {
@@ -92,8 +95,16 @@ impl View {
         if begin >= end {
             return Rows { shared, memtables: Vec::new(), below: None, tables: None, next: None };
         }
-        let Moment { active, sealed, removed, leaving, tables, number, last_level, .. } =
-            &self.moment;
+        let EngineSnapshot {
+            active,
+            sealed,
+            removed,
+            checkpoint_tombstones,
+            tables,
+            number,
+            last_level,
+            ..
+        } = &self.moment;
         let from = (bucket, Bytes::copy_from_slice(from));
         let source = |memtable, from: &RowKey| Source::new(memtable, *number, from, to.clone());
         let last_level = last_level.as_ref().filter(|_| bucket == Bucket::Key as u8);
@@ -106,8 +117,10 @@ impl View {
             }
             None => (from.clone(), begin),
         };
-        let removed =
-            [removed].into_iter().chain(leaving).map(|table| source(table.clone(), &from));
+        let removed = [removed]
+            .into_iter()
+            .chain(checkpoint_tombstones)
+            .map(|table| source(table.clone(), &from));
         let memtables = self.position_rows(bucket).into_iter();
         let memtables = memtables.chain([active.clone()]).chain(sealed.clone());
         let memtables = removed.chain(memtables.map(|table| source(table, &newer))).collect();
@@ -133,7 +146,11 @@ impl View {
 
     /// Revisions that were taken out since the last level's newest state, in their order.
     pub fn removed(&self) -> impl Iterator<Item = Bytes> + '_ {
-        let rows = self.moment.leaving.iter().flat_map(|leaving| leaving.rows());
+        let rows = self
+            .moment
+            .checkpoint_tombstones
+            .iter()
+            .flat_map(|checkpoint_tombstones| checkpoint_tombstones.rows());
         rows.map(|((_, key), ..)| key)
     }
 
@@ -147,9 +164,17 @@ impl RowReader for View {
     fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
         let (bucket, number) = (bucket as u8, self.moment.number);
         let row = (bucket, Bytes::copy_from_slice(key));
-        let Moment { active, sealed, removed, leaving, tables, last_level, .. } = &self.moment;
+        let EngineSnapshot {
+            active,
+            sealed,
+            removed,
+            checkpoint_tombstones,
+            tables,
+            last_level,
+            ..
+        } = &self.moment;
         let position = self.position_rows(bucket);
-        let memtables = [removed].into_iter().chain(leaving).chain(&position);
+        let memtables = [removed].into_iter().chain(checkpoint_tombstones).chain(&position);
         let mut memtables = memtables.chain([active]).chain(sealed);
         if let Some(value) = memtables.find_map(|memtable| memtable.get(number, &row)) {
             return Ok(value);

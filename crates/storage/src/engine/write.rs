@@ -6,7 +6,9 @@
 //! state with the position. Revisions that a compaction has taken out leave the last level only.
 
 use super::last_level::behind;
-use super::{Inner, LAST_LEVEL_ROW, Memtable, Moment, PRIVATE, Position, Progress, row_key};
+use super::{
+    EngineSnapshot, Inner, LAST_LEVEL_ROW, Memtable, PRIVATE, Position, Progress, row_key,
+};
 use crate::space;
 use bytes::Bytes;
 use fjall::{AbstractTree as _, Keyspace, PersistMode};
@@ -51,10 +53,10 @@ pub(super) struct Sealed {
 
 impl Sealed {
     /// Puts an empty memtable into the place of the active one.
-    pub(super) fn new(now: &mut Moment) -> Sealed {
+    pub(super) fn new(now: &mut EngineSnapshot) -> Sealed {
         let rows = std::mem::take(&mut now.active);
         now.sealed = Some(rows.clone());
-        let Moment { number, position, .. } = *now;
+        let EngineSnapshot { number, position, .. } = *now;
         let sealed = Sealed { rows, number, position, is_compacting: now.removed_rows() > 0 };
         let finished = (Bucket::Meta as u8, Bytes::from_static(FINISHED_COMPACTION));
         if sealed.is_compacting
@@ -73,19 +75,19 @@ impl Sealed {
 impl Inner {
     /// Stalls the caller until the memtables have capacity for `bytes`, or the engine stops.
     pub(super) fn wait_for_capacity(&self, bytes: usize) -> MutexGuard<'_, Progress> {
-        let (mut desk, mut stall) = (self.desk.lock(), None);
+        let (mut progress, mut stall) = (self.progress.lock(), None);
         loop {
-            let used = desk.sealed_bytes + self.now.read().active.bytes();
+            let used = progress.sealed_bytes + self.now.read().active.bytes();
             let is_full = used + bytes > self.memtables_max.load(Ordering::Relaxed);
             // A batch larger than all of the memory goes alone.
-            if !is_full || used == 0 || desk.is_over() {
-                return desk;
+            if !is_full || used == 0 || progress.is_over() {
+                return progress;
             }
             let stall = stall.get_or_insert_with(|| WriteStall::begin(SystemClock.now()));
-            desk.wanted = desk.wanted.max(self.now.read().number);
+            progress.wanted = progress.wanted.max(self.now.read().number);
             self.work.notify_one();
-            self.done.wait_for(&mut desk, write_stall::REPORT_INTERVAL);
-            stall.report(SystemClock.now(), desk.lacks_space);
+            self.done.wait_for(&mut progress, write_stall::REPORT_INTERVAL);
+            stall.report(SystemClock.now(), progress.lacks_space);
         }
     }
 
@@ -99,9 +101,9 @@ impl Inner {
             if self.forget_tables().is_err() {
                 return;
             }
-            let mut desk = self.desk.lock();
-            desk.sealed_bytes = 0;
-            desk.written = sealed.number;
+            let mut progress = self.progress.lock();
+            progress.sealed_bytes = 0;
+            progress.written = sealed.number;
             self.done.notify_all();
         }
     }
@@ -131,16 +133,16 @@ impl Inner {
     fn wait_for_space(&self, bytes: u64) -> bool {
         loop {
             let has_room = space::has_room(&self.dir, bytes, 1);
-            let mut desk = self.desk.lock();
-            let has_room = has_room || desk.is_importing;
-            if !std::mem::replace(&mut desk.lacks_space, !has_room) && !has_room {
+            let mut progress = self.progress.lock();
+            let has_room = has_room || progress.is_importing;
+            if !std::mem::replace(&mut progress.lacks_space, !has_room) && !has_room {
                 tracing::warn!(dir = %self.dir.display(), "the engine waits for room on the disk");
             }
-            if has_room || desk.is_over() {
+            if has_room || progress.is_over() {
                 return has_room;
             }
             self.done.notify_all();
-            drop(desk);
+            drop(progress);
             std::thread::sleep(SPACE_LOOK_INTERVAL);
         }
     }
@@ -148,27 +150,27 @@ impl Inner {
     /// Waits until the memtable is full, or somebody wants it written, and puts an empty one into
     /// its place. `None` when the engine stops.
     fn seal(&self) -> Option<Sealed> {
-        let mut desk = self.desk.lock();
+        let mut progress = self.progress.lock();
         let mut merges = self.db.compactions_completed();
         loop {
-            if desk.is_over() {
+            if progress.is_over() {
                 return None;
             }
-            let is_wanted = desk.wanted > desk.written;
+            let is_wanted = progress.wanted > progress.written;
             if is_wanted || self.now.read().active.bytes() >= super::MEMTABLE_BYTES {
                 break;
             }
-            if self.work.wait_for(&mut desk, IDLE_LOOK_INTERVAL).timed_out() {
+            if self.work.wait_for(&mut progress, IDLE_LOOK_INTERVAL).timed_out() {
                 let done = self.db.compactions_completed();
                 if std::mem::replace(&mut merges, done) != done {
-                    MutexGuard::unlocked(&mut desk, || self.show_tables(false));
+                    MutexGuard::unlocked(&mut progress, || self.show_tables(false));
                 }
                 // An error ends the engine, which the next round sees.
-                let _ = MutexGuard::unlocked(&mut desk, || self.forget_tables());
+                let _ = MutexGuard::unlocked(&mut progress, || self.forget_tables());
             }
         }
         let sealed = Sealed::new(&mut self.now.write());
-        desk.sealed_bytes = sealed.rows.bytes();
+        progress.sealed_bytes = sealed.rows.bytes();
         self.pins.record_sealed(&sealed.rows);
         Some(sealed)
     }

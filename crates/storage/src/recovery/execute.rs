@@ -96,7 +96,7 @@ fn recover_engine(dir: &mut DataDir, facts: &Facts, plan: &Plan) -> Result<Engin
     let Some(file) = dir.database() else { return Ok(engine) };
     if engine_plan == EnginePlan::Keep {
         let last_level = LastLevel::of(&path, Arc::new(file.try_clone()?), &Pins::default());
-        engine.rest_on(last_level.map_err(|error| named(&error))?)?;
+        engine.set_last_level(last_level.map_err(|error| named(&error))?)?;
     } else {
         let trust = if found.knows_database { Trust::Known } else { Trust::Unknown };
         let trust = if plan.verifies_database { Trust::Verified } else { trust };

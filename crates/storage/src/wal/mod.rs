@@ -34,11 +34,13 @@ use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use sync_watermark::{Broken, Promise, Reach};
+use sync_watermark::{Broken, Reach, WatermarkFile};
 use zeros::Zeros;
 
 pub use inspect::{Inspected, inspect, read};
-pub use next_segment::Spare;
+pub use next_segment::SegmentPreallocator;
+#[doc(hidden)]
+pub use next_segment::SegmentPreallocator as Spare;
 pub use reader::WalReader;
 pub use release::{MissingSegment, Released, Trimmer};
 
@@ -127,11 +129,11 @@ pub struct Wal {
     /// Commit index of the newest hard state that is synced.
     commit_durable: u64,
     segment_bytes: u64,
-    spare: Arc<Spare>,
+    spare: Arc<SegmentPreallocator>,
     /// `--unsafe-no-fsync`: records are written, but nobody waits for the disk.
     no_fsync: bool,
     /// Where syncs are noted, if they are.
-    promise: Option<Promise>,
+    watermark: Option<WatermarkFile>,
     sparse: Arc<RwLock<Sparse>>,
     buf: Vec<u8>,
     scratch: Vec<u8>,
@@ -211,9 +213,9 @@ impl Wal {
             is_synced: true,
             commit_durable: 0,
             segment_bytes,
-            spare: Arc::new(Spare::new(dir, segment_bytes)),
+            spare: Arc::new(SegmentPreallocator::new(dir, segment_bytes)),
             no_fsync: false,
-            promise: None,
+            watermark: None,
             sparse: Arc::new(RwLock::new(Sparse::new())),
             buf,
             scratch,
@@ -281,9 +283,11 @@ impl Wal {
             is_synced: true,
             commit_durable: hard_state.commit,
             segment_bytes,
-            spare: Arc::new(Spare::new(&dir, segment_bytes).with_allocated(allocated)),
+            spare: Arc::new(
+                SegmentPreallocator::new(&dir, segment_bytes).with_allocated(allocated),
+            ),
             no_fsync: false,
-            promise: None,
+            watermark: None,
             sparse: found.reader.sparse,
             buf: Vec::new(),
             scratch: Vec::new(),
@@ -327,7 +331,7 @@ impl Wal {
     /// From now on each sync is noted, and the log does not open again with less: see
     /// [`sync_watermark`]. For a log that was just opened, since all of that is synced.
     pub fn begin_promising(&mut self) {
-        self.promise = Promise::begin(&self.dir, self.metadata, self.reach())
+        self.watermark = WatermarkFile::begin(&self.dir, self.metadata, self.reach())
             .inspect_err(warn_of_promise)
             .ok();
     }
@@ -348,7 +352,7 @@ impl Wal {
     }
 
     /// A handle that makes the next segment ahead of time, for any thread.
-    pub fn spare(&self) -> Arc<Spare> {
+    pub fn spare(&self) -> Arc<SegmentPreallocator> {
         self.spare.reached(self.offset);
         self.spare.clone()
     }
@@ -466,11 +470,11 @@ impl Wal {
         }
         result?;
         (self.is_synced, self.commit_durable) = (true, self.state.commit);
-        if let Some(promise) = &self.promise
+        if let Some(promise) = &self.watermark
             && let Err(error) = promise.note(self.metadata, self.reach())
         {
             warn_of_promise(&error);
-            self.promise = None;
+            self.watermark = None;
         }
         Ok(())
     }

@@ -16,9 +16,9 @@ const EXHAUSTED_BYTES: u64 = 8 * 1024 * 1024;
 /// that Raft has accepted and not yet queued.
 const HEADROOM_BYTES: u64 = 6 * 1024 * 1024;
 
-/// Shared by the log and by who looks after the disk.
+/// Reserves the WAL's next segment. The WAL and DiskKeeper share it.
 #[derive(Debug)]
-pub struct Spare {
+pub struct SegmentPreallocator {
     dir: PathBuf,
     bytes: u64,
     /// Where the log ends in its last segment.
@@ -31,15 +31,15 @@ pub struct Spare {
     is_ready: AtomicBool,
 }
 
-impl Spare {
-    pub(super) fn new(dir: &Path, bytes: u64) -> Spare {
+impl SegmentPreallocator {
+    pub(super) fn new(dir: &Path, bytes: u64) -> SegmentPreallocator {
         let (offset, shortfall, file, is_ready) = Default::default();
-        Spare { dir: dir.to_owned(), bytes, offset, shortfall, file, is_ready }
+        SegmentPreallocator { dir: dir.to_owned(), bytes, offset, shortfall, file, is_ready }
     }
 
     /// For a log whose last segment has only so many bytes allocated.
-    pub(super) fn with_allocated(self, bytes: u64) -> Spare {
-        Spare { shortfall: self.bytes.saturating_sub(bytes).into(), ..self }
+    pub(super) fn with_allocated(self, bytes: u64) -> SegmentPreallocator {
+        SegmentPreallocator { shortfall: self.bytes.saturating_sub(bytes).into(), ..self }
     }
 
     /// Bytes of the last segment that are written, or were never allocated.

@@ -140,18 +140,22 @@ fn encode(
     words
 }
 
-/// The file, open for writing.
+/// Records how far the WAL is fsynced, so that a start can tell a truncated one.
 #[derive(Debug)]
-pub(super) struct Promise {
+pub(super) struct WatermarkFile {
     file: File,
     /// Its inode and the time of its creation.
     identity: (u64, Duration),
 }
 
-impl Promise {
+impl WatermarkFile {
     /// Of a log that is synced up to `reach`. This once the file is synced: it may have been
     /// another log's.
-    pub(super) fn begin(dir: &Path, metadata: Metadata, reach: Reach) -> std::io::Result<Promise> {
+    pub(super) fn begin(
+        dir: &Path,
+        metadata: Metadata,
+        reach: Reach,
+    ) -> std::io::Result<WatermarkFile> {
         let (options, path) = (&mut files::read_write(), path(dir));
         let options = options.create(true).truncate(false);
         let file = match options.open(&path) {
@@ -163,7 +167,7 @@ impl Promise {
         };
         ownership::inherit(&file, &path);
         let times = FileTimes::of(&file.metadata()?);
-        let promise = Promise { file, identity: (times.inode, times.created) };
+        let promise = WatermarkFile { file, identity: (times.inode, times.created) };
         promise.note(metadata, reach)?;
         promise.file.sync_data()?;
         Ok(promise)
