@@ -43,6 +43,12 @@ pub struct Minor {
     /// The ranges of a write transaction are checked on every member. Before, only the member that
     /// proposed it checks them, and the others apply a transaction that has failed there.
     pub checks_txn_ranges_everywhere: bool,
+    /// A transaction's puts and ranges are checked in their order. Before, all puts come first.
+    pub checks_txn_in_order: bool,
+    /// In a transaction, a put's lease is checked before the key that it needs.
+    pub checks_lease_first: bool,
+    /// RoleGet shows the root role with all permissions, whatever was granted to it.
+    pub shows_root_permission: bool,
     /// In a configuration file, `auto-compaction-mode` defaults to `periodic`, as the flag does.
     pub has_default_compaction_mode: bool,
     /// A member does not start in a cluster with more learners than `--max-learners`.
@@ -76,6 +82,9 @@ static MINORS: [Minor; 3] = [
         checks_sort_options: false,
         translates_maintenance: false,
         checks_txn_ranges_everywhere: false,
+        checks_txn_in_order: false,
+        checks_lease_first: false,
+        shows_root_permission: false,
         has_default_compaction_mode: false,
         has_max_learners: false,
         reads_version_from_database: false,
@@ -99,6 +108,9 @@ static MINORS: [Minor; 3] = [
         checks_sort_options: true,
         translates_maintenance: true,
         checks_txn_ranges_everywhere: false,
+        checks_txn_in_order: true,
+        checks_lease_first: false,
+        shows_root_permission: true,
         has_default_compaction_mode: true,
         has_max_learners: true,
         reads_version_from_database: true,
@@ -122,6 +134,9 @@ static MINORS: [Minor; 3] = [
         checks_sort_options: true,
         translates_maintenance: true,
         checks_txn_ranges_everywhere: true,
+        checks_txn_in_order: true,
+        checks_lease_first: true,
+        shows_root_permission: true,
         has_default_compaction_mode: true,
         has_max_learners: true,
         reads_version_from_database: true,

@@ -174,3 +174,15 @@ async fn answers_since_3_6_and_3_7() {
         assert_eq!(refused.message(), "etcdserver: user name is empty");
     }
 }
+
+#[tokio::test]
+async fn the_root_role_shows_all_permissions_since_3_6() {
+    for (version, expected) in [("3.5", vec![]), ("3.6", vec![(2, vec![], vec![0])])] {
+        let member = single_with(&["--etcd-version", version], "").await;
+        member.auth().role_add(rpc::AuthRoleAddRequest { name: "root".into() }).await.unwrap();
+        let role = member.auth().role_get(rpc::AuthRoleGetRequest { role: "root".into() }).await;
+        let shown = role.unwrap().into_inner().perm.into_iter();
+        let shown = shown.map(|it| (it.perm_type, it.key.to_vec(), it.range_end.to_vec()));
+        assert_eq!(Vec::from_iter(shown), expected, "{version}");
+    }
+}

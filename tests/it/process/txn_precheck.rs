@@ -38,3 +38,23 @@ async fn only_a_branch_that_would_fail_is_rejected_before_the_log() {
         assert_eq!(run(&member, not_taken).await, (String::new(), true), "{version}");
     }
 }
+
+#[tokio::test]
+async fn of_two_errors_each_version_reports_the_one_that_etcd_does() {
+    let cases = [
+        ("3.5", "lease not found", "key not found"),
+        ("3.6", "future revision", "key not found"),
+        ("3.7", "future revision", "lease not found"),
+    ];
+    for (version, of_range_and_put, of_one_put) in cases {
+        let member = single_with(&["--etcd-version", version], "").await;
+        let range_and_put = ops(5, 99).into_iter().rev().collect();
+        let put =
+            rpc::PutRequest { key: "k".into(), lease: 5, ignore_value: true, ..Default::default() };
+        let one_put = vec![rpc::RequestOp { request: Some(Request::RequestPut(put)) }];
+        for (success, expected) in [(range_and_put, of_range_and_put), (one_put, of_one_put)] {
+            let (error, _) = run(&member, rpc::TxnRequest { success, ..Default::default() }).await;
+            assert!(error.ends_with(expected), "{version}: {error}");
+        }
+    }
+}

@@ -1,7 +1,7 @@
 //! Put, delete range and transactions.
 
 use super::Machine;
-use super::txn::Path;
+use super::txn::{Path, first_put_error};
 use bytes::Bytes;
 use rpc::compare::{CompareResult, CompareTarget, TargetUnion};
 use rpc::request_op::Request;
@@ -80,12 +80,11 @@ impl Machine {
         Ok(rpc::DeleteRangeResponse { header, deleted, prev_kvs })
     }
 
-    /// See [`Path`]; puts are checked before ranges. An error undoes everything (etcd's server
-    /// panics if a write transaction fails after the checks).
+    /// See [`Path`]. An error undoes everything (etcd's server panics if a write transaction fails
+    /// after the checks).
     pub(super) fn txn(&mut self, r: &rpc::TxnRequest) -> Result<rpc::TxnResponse, ReadError> {
         let path = Path::choose(r, &|compare| self.holds(compare))?;
-        path.check(r, &|request| self.check_put(request))?;
-        path.check(r, &|request| self.check_range(request))?;
+        path.check_puts_and_ranges(r, &|op| self.check_put(op), &|op| self.check_range(op))?;
         self.store.end_tally();
         let mut response = path.run(r, &mut |request| self.run(request))?;
         response.header = Some(mvcc::header(self.store.txn_revision()));
@@ -112,13 +111,14 @@ impl Machine {
 
     fn check_put(&self, request: &Request) -> Result<(), ReadError> {
         let Request::RequestPut(put) = request else { return Ok(()) };
+        let mut key = Ok(());
         if put.ignore_value || put.ignore_lease {
             self.store.count_ranges(1);
             if self.store.current(&put.key).is_none() {
-                return Err(ReadError::Refused(Error::KeyNotFound));
+                key = Err(ReadError::Refused(Error::KeyNotFound));
             }
         }
-        self.check_lease(put.lease)
+        first_put_error(key, self.check_lease(put.lease))
     }
 
     fn check_range(&self, request: &Request) -> Result<(), ReadError> {

@@ -2,7 +2,7 @@
 //! its ranges.
 
 use super::readonly::At;
-use super::txn::Path;
+use super::txn::{Path, first_put_error};
 use crate::lease::LeaseReader;
 use rpc::request_op::Request;
 use rusd_base::error::{Error, Result};
@@ -34,24 +34,23 @@ pub fn precheck_txn(reader: &Reader, leases: &LeaseReader, txn: &rpc::TxnRequest
     // A compaction that overtakes the compares leaves the branch unknown.
     let Ok(path) = Path::choose(txn, &|compare| at.holds(compare)) else { return Ok(()) };
     let Err(range_error) = path.check(txn, &|op| at.check(op)) else { return Ok(()) };
-    // Apply checks the puts first, and so their error is the one to report.
-    path.check(txn, &|op| match op {
-        Request::RequestPut(put) => check_put(&at, leases, put),
-        _ => Ok(()),
-    })?;
+    // Apply may meet a put's error first, and then that is the one to report.
+    path.check_puts_and_ranges(txn, &|op| check_put(&at, leases, op), &|op| at.check(op))?;
     Err(range_error)
 }
 
-fn check_put(at: &At<'_>, leases: &LeaseReader, put: &rpc::PutRequest) -> Result<()> {
+fn check_put(at: &At<'_>, leases: &LeaseReader, request: &Request) -> Result<()> {
+    let Request::RequestPut(put) = request else { return Ok(()) };
+    let (mut key, mut lease) = (Ok(()), Ok(()));
     if put.ignore_value || put.ignore_lease {
-        let key =
+        let count =
             rpc::RangeRequest { key: put.key.clone(), count_only: true, ..Default::default() };
-        if at.range(&key).is_ok_and(|found| found.count == 0) {
-            return Err(Error::KeyNotFound);
+        if at.range(&count).is_ok_and(|found| found.count == 0) {
+            key = Err(Error::KeyNotFound);
         }
     }
     if put.lease != 0 && leases.get(LeaseId(put.lease)).is_none() {
-        return Err(Error::LeaseNotFound);
+        lease = Err(Error::LeaseNotFound);
     }
-    Ok(())
+    first_put_error(key, lease)
 }

@@ -4,6 +4,7 @@
 
 use rpc::request_op::Request;
 use rpc::response_op::Response;
+use rusd_base::release;
 use rusd_mvcc as mvcc;
 use rusd_pb::etcdserverpb as rpc;
 
@@ -39,6 +40,21 @@ impl Path {
         check(txn, &mut self.0.iter().copied(), rule)
     }
 
+    /// Applies both rules in the order of this release of etcd, which decides what error is
+    /// reported if there are several (v3.6 `etcdserver/txn/txn.go` checkTxn).
+    pub(super) fn check_puts_and_ranges<E>(
+        &self,
+        txn: &rpc::TxnRequest,
+        put_rule: &impl Fn(&Request) -> Result<(), E>,
+        range_rule: &impl Fn(&Request) -> Result<(), E>,
+    ) -> Result<(), E> {
+        if release::minor().checks_txn_in_order {
+            return self.check(txn, &|op| put_rule(op).and_then(|()| range_rule(op)));
+        }
+        self.check(txn, put_rule)?;
+        self.check(txn, range_rule)
+    }
+
     /// Runs every request on the way. As in etcd, only the outermost transaction's header gets a
     /// revision, from the caller.
     pub(super) fn run<E>(
@@ -48,6 +64,12 @@ impl Path {
     ) -> Result<rpc::TxnResponse, E> {
         run(txn, &mut self.0.iter().copied(), one)
     }
+}
+
+/// Combines the two checks of a put in the order of this release of etcd (v3.7
+/// `etcdserver/txn/put.go` checkPut).
+pub(super) fn first_put_error<E>(key: Result<(), E>, lease: Result<(), E>) -> Result<(), E> {
+    if release::minor().checks_lease_first { lease.and(key) } else { key.and(lease) }
 }
 
 fn choose<E>(

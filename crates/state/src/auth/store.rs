@@ -6,6 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use rusd_base::error::{Error, Result};
 use rusd_base::limits::AUTH_NAME_BYTES_MAX;
+use rusd_base::release;
 use rusd_mvcc::backend::{Backend, BackendError, Bucket, Op};
 use rusd_pb::authpb;
 use rusd_pb::etcdserverpb as rpc;
@@ -209,7 +210,13 @@ impl AuthStore {
     }
 
     pub fn role_get(&self, name: &str) -> Result<Vec<authpb::Permission>> {
-        Ok(self.role(name)?.key_permission.clone())
+        let role = self.role(name)?;
+        if name == ROOT && release::minor().shows_root_permission {
+            let perm_type = authpb::permission::Type::Readwrite.into();
+            let range_end = Bytes::from_static(&[0]);
+            return Ok(vec![authpb::Permission { perm_type, key: Bytes::new(), range_end }]);
+        }
+        Ok(role.key_permission.clone())
     }
 
     /// The names of all roles, in order.

@@ -603,6 +603,12 @@ func settleTies(req, answer proto.Message) {
 }
 
 func settleRange(req *pb.RangeRequest, m *pb.RangeResponse) {
+	if req.KeysOnly && strings.HasPrefix(os.Getenv("RUSD_ETCD_VERSION"), "3.7") {
+		// COMPAT.md: etcd 3.7 omits the lease.
+		for _, kv := range m.Kvs {
+			kv.Lease = 0
+		}
+	}
 	// Only the sort key of a row, as a string that compares equal when the keys are equal.
 	key := func(kv *mvccpb.KeyValue) string {
 		switch req.SortTarget {
