@@ -29,6 +29,8 @@ use tokio_rustls::client::TlsStream;
 const PEER_CA_INTERVAL: Duration = LOOK_INTERVAL.checked_div(4).unwrap();
 /// Pause before the peers are queried again about a CA file that covered no quorum.
 const PEER_CA_RETRY: Duration = LOOK_INTERVAL.saturating_mul(2);
+/// How long the other voters' handshakes may go on once a majority is known.
+const PEER_CA_PROBE_GRACE: Duration = Duration::from_millis(500);
 
 /// How long the lookup of a name may take at most: three name servers, asked twice for 5 s.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -231,6 +233,8 @@ impl Connector {
         {
             missing -= usize::from(is_covered);
         }
+        // A peer logs a handshake that is broken off as a rejected connection.
+        let _ = tokio::time::timeout(PEER_CA_PROBE_GRACE, probes.count()).await;
         missing == 0
     }
 
