@@ -230,6 +230,9 @@ impl<A: Archive> Driver<A> {
             leader: status.leader,
             is_leader: status.is_leader,
         };
+        if validate::has_missed_leader(&message, position) {
+            return Ok(());
+        }
         validate::admit(&message, position, |index| log.term(index).ok())?;
         let asks = [MessageType::MsgAppendResponse, MessageType::MsgReadIndex];
         if self.leads_from_outside() && asks.contains(&message.get_msg_type()) {

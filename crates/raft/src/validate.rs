@@ -64,6 +64,17 @@ pub struct Position {
     pub is_leader: bool,
 }
 
+/// Whether a request was under way while the leader changed, so that it has come back to its sender
+/// or to a follower. It is dropped like a lost message: a refusal would end the peer's stream.
+pub(crate) fn has_missed_leader(message: &Message, at: Position) -> bool {
+    let is_own = message.from == at.member.0;
+    match message.get_msg_type() {
+        MessageType::MsgReadIndex => is_own,
+        MessageType::MsgTransferLeader => is_own || !at.is_leader,
+        _ => false,
+    }
+}
+
 /// Checks a message from the network; an accepted one cannot make the crate panic.
 pub fn admit(
     message: &Message,

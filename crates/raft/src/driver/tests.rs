@@ -287,6 +287,19 @@ fn leadership_is_handed_over_to_a_voter() {
 /// With proposals on their way, at whose commit the crate would panic: in a message, or not
 /// even saved.
 #[test]
+fn a_request_that_has_missed_the_leader_is_dropped_and_not_refused() {
+    let mut nodes = led(3);
+    let entries = vec![Entry { data: vec![0; 8].into(), ..Entry::default() }];
+    let own_read = Message { entries, ..message(MessageType::MsgReadIndex, 1, 1, 0) };
+    let term = nodes[0].status().term;
+    let transfer = |from, to| message(MessageType::MsgTransferLeader, from, to, term);
+    for (at, request) in [(0, own_read), (0, transfer(1, 1)), (1, transfer(3, 2))] {
+        assert_eq!(nodes[at].step(request), Ok(()));
+        assert_eq!(sent(&mut nodes[at]), []);
+    }
+}
+
+#[test]
 fn a_leader_that_is_removed_goes_on_and_commits_nothing() {
     for unsaved in [false, true] {
         let mut nodes = led(3);
