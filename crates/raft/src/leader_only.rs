@@ -5,11 +5,14 @@
 
 use crate::driver::NodeStatus;
 use bytes::Bytes;
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 /// A round that is not answered within this time drops what waits for it; whoever proposed asks
 /// again. Raft repeats the round with each heartbeat, so this only has to exceed any round trip.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(10);
+/// Rounds in flight. They overlap, or a revoke would wait two round trips on a slow network.
+const ROUNDS_MAX: usize = 32;
 
 struct Round {
     context: u64,
@@ -21,7 +24,8 @@ struct Round {
 #[derive(Default)]
 pub struct LeaderOnly {
     waiting: Vec<(u64, Bytes)>,
-    round: Option<Round>,
+    /// In flight, oldest first.
+    rounds: VecDeque<Round>,
 }
 
 impl LeaderOnly {
@@ -30,15 +34,15 @@ impl LeaderOnly {
         self.waiting.extend(payloads.into_iter().map(|payload| (term, payload)));
     }
 
-    /// Starts a round if something waits and none is in flight: raft must then be asked for a read
-    /// index under `context`. Drops what is not for this leadership.
+    /// Starts a round if something waits: raft must then be asked for a read index under `context`.
+    /// Drops what is not for this leadership.
     pub fn ask(&mut self, status: NodeStatus, now: Instant, context: u64) -> bool {
         let current = |term: u64| status.is_leader && status.term == term;
-        if let Some(round) = &self.round
+        while let Some(round) = self.rounds.front()
             && (!current(round.term) || now.duration_since(round.asked_at) >= ROUND_TIMEOUT)
         {
             note_dropped(round.payloads.len(), round.term);
-            self.round = None;
+            self.rounds.pop_front();
         }
         if self.waiting.is_empty() {
             return false;
@@ -46,24 +50,23 @@ impl LeaderOnly {
         let before = self.waiting.len();
         self.waiting.retain(|(term, _)| current(*term));
         note_dropped(before - self.waiting.len(), status.term);
-        if self.waiting.is_empty() || self.round.is_some() {
+        if self.waiting.is_empty() || self.rounds.len() == ROUNDS_MAX {
             return false;
         }
         let payloads = self.waiting.drain(..).map(|(_, payload)| payload).collect();
-        self.round = Some(Round { context, term: status.term, asked_at: now, payloads });
+        self.rounds.push_back(Round { context, term: status.term, asked_at: now, payloads });
         true
     }
 
     /// Whether [`LeaderOnly::ask`] has anything to do.
     pub fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.round.is_none()
+        self.waiting.is_empty() && self.rounds.is_empty()
     }
 
     /// A quorum has answered the round of `context`: what may be proposed now, in this call.
     pub fn confirmed(&mut self, context: u64, status: NodeStatus) -> Vec<Bytes> {
-        let Some(round) = self.round.take_if(|round| round.context == context) else {
-            return Vec::new();
-        };
+        let at = self.rounds.iter().position(|round| round.context == context);
+        let Some(round) = at.and_then(|at| self.rounds.remove(at)) else { return Vec::new() };
         if !status.is_leader || status.term != round.term {
             note_dropped(round.payloads.len(), round.term);
             return Vec::new();
@@ -93,13 +96,23 @@ mod tests {
         held.push(5, vec!["a".into(), "b".into()]);
         assert!(held.ask(leading(5), now, 2));
         held.push(5, vec!["late".into()]);
-        assert!(!held.ask(leading(5), now, 3), "one round at a time");
+        assert!(held.ask(leading(5), now, 3), "it does not wait for the first round");
         assert!(held.confirmed(1, leading(5)).is_empty(), "another round's answer");
         assert_eq!(held.confirmed(2, leading(5)), ["a", "b"]);
         assert!(held.confirmed(2, leading(5)).is_empty());
-        assert!(held.ask(leading(5), now, 4));
-        assert_eq!(held.confirmed(4, leading(5)), ["late"]);
+        assert_eq!(held.confirmed(3, leading(5)), ["late"]);
         assert!(held.is_idle());
+    }
+
+    #[test]
+    fn rounds_in_flight_are_bounded() {
+        let (mut held, now) = (LeaderOnly::default(), Instant::now());
+        for context in 0..=ROUNDS_MAX {
+            held.push(5, vec!["a".into()]);
+            assert_eq!(held.ask(leading(5), now, context as u64), context < ROUNDS_MAX);
+        }
+        assert_eq!(held.confirmed(0, leading(5)), ["a"]);
+        assert!(held.ask(leading(5), now, 99));
     }
 
     #[test]
