@@ -38,7 +38,7 @@ impl Calls for RejectCalls {
         if request.uri().path().starts_with("/grpc.health.v1.Health/") {
             return health::serve_while_waiting(request).await.map(ResponseBody::uncounted);
         }
-        super::middleware::reject_while_waiting(request.headers())
+        super::middleware::reject_while_waiting(&request)
     }
 
     async fn redirects(&self) {}

@@ -1,7 +1,7 @@
 //! Lets a handler end its client's connection, which is what makes a client try another server.
 
 use axum::body::Body;
-use http::Response;
+use http::{HeaderValue, Response};
 
 /// An extension of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +16,13 @@ pub enum Disconnect {
     Drain,
     /// HTTP/2 closes the whole connection if the response's `ResetSignal` completes.
     OnReset,
+}
+
+/// Whether a user agent is gRPC for C++, Python, Ruby or PHP. Unlike the others, it does not repeat
+/// a call after `REFUSED_STREAM` (grpcio 1.86), only after a GOAWAY that excludes the call.
+#[doc(hidden)]
+pub fn is_grpc_core(user_agent: &HeaderValue) -> bool {
+    user_agent.to_str().is_ok_and(|agent| agent.contains("grpc-c/"))
 }
 
 /// A response that has nothing but [`Disconnect::Abort`].

@@ -8,12 +8,13 @@
 use super::credentials;
 use crate::actors::handle::{NodeHandle, NodeState};
 use crate::grpc::context::GrpcContext;
+use http::header::USER_AGENT;
 use http::{HeaderMap, HeaderName, Request, Response};
 use rusd_base::error::Error;
 use rusd_cluster::lifecycle::{Availability, CallKind, JOINING, Lifecycle, State};
-use rusd_pb::methods::Method;
+use rusd_pb::methods::{self, Kind, Lookup, Method};
 use rusd_pb::wire::{ACCEPT_MEMBER_STATE, MEMBER_STATE};
-use rusd_transport::disconnect::Disconnect;
+use rusd_transport::disconnect::{Disconnect, is_grpc_core};
 use std::time::Duration;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
@@ -38,8 +39,9 @@ pub(super) struct Rejection {
 }
 
 impl Rejection {
-    /// The rejection for the client that has sent `headers`.
-    pub(super) fn new(lifecycle: Lifecycle, headers: &HeaderMap) -> Rejection {
+    /// The rejection for the client that has sent `request`.
+    pub(super) fn new<B>(lifecycle: Lifecycle, request: &Request<B>) -> Rejection {
+        let headers = request.headers();
         let has_peers = lifecycle.redirects_clients()
             || lifecycle.is(State::DiskStalled)
             || lifecycle.join_phase().is_some();
@@ -49,7 +51,9 @@ impl Rejection {
             // Others join through a member that awaits voters, and need their connections.
             Availability::Gone if is_go_client && has_peers => (NOT_DELIVERED, None),
             Availability::Gone if !wants_status => {
-                (Error::Unhealthy.text(), Some(Disconnect::Refuse))
+                let may_retry = !hangs_in_retry(request);
+                let disconnect = if may_retry { Disconnect::Refuse } else { Disconnect::Drain };
+                (Error::Unhealthy.text(), Some(disconnect))
             }
             _ if is_go_client && has_peers => (NOT_DELIVERED, Some(Disconnect::Drain)),
             _ => (Error::Unhealthy.text(), None),
@@ -69,6 +73,13 @@ impl Rejection {
             response.extensions_mut().insert(disconnect);
         }
     }
+}
+
+/// Whether this is a stream of gRPC's C core. If no endpoint can be reached while that repeats a
+/// refused stream, the stream neither fails nor goes on (grpcio 1.86). So it gets an error instead.
+fn hangs_in_retry<B>(request: &Request<B>) -> bool {
+    let Lookup::Found(method) = methods::find(request.uri().path()) else { return false };
+    method.kind != Kind::Unary && request.headers().get(USER_AGENT).is_some_and(is_grpc_core)
 }
 
 pub(super) fn is_go_client(headers: &HeaderMap) -> bool {

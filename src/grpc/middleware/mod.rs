@@ -76,7 +76,7 @@ pub async fn intercept<B, F: Future<Output = Response<Body>>>(
     let (method, kind) = (head.method, availability::kind_of(head.method));
     let lifecycle = availability::lifecycle_for(node.state(), kind, request.headers()).await;
     let rejection = (lifecycle.availability() != Availability::Serving)
-        .then(|| Rejection::new(lifecycle, request.headers()));
+        .then(|| Rejection::new(lifecycle, &request));
     let marked = |mut response| {
         rejection.inspect(|rejection| rejection.mark(&mut response));
         response
@@ -176,9 +176,9 @@ fn may_write(method: &Method) -> bool {
 }
 
 /// The response to a call at a process that is no member of a cluster.
-pub(crate) fn reject_while_waiting(headers: &HeaderMap) -> Response<ResponseBody> {
+pub(crate) fn reject_while_waiting<B>(request: &Request<B>) -> Response<ResponseBody> {
     let joining = Lifecycle::default().with_join_phase(Some(JoinPhase::CatchingUp));
-    let rejection = Rejection::new(joining, headers);
+    let rejection = Rejection::new(joining, request);
     let mut response = reject(rejection.status());
     rejection.mark(&mut response);
     response

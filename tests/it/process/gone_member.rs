@@ -117,6 +117,25 @@ async fn grpc_clients_of_a_full_member_learn_that_their_calls_had_no_effect() {
 }
 
 #[tokio::test]
+async fn a_stream_of_grpcio_gets_an_error_and_not_the_retry_in_which_it_can_hang() {
+    let all = cluster().await;
+    let full = &all[roles(&all).await[2]];
+    fill_disk(full).await;
+    for method in ["Watch/Watch", "Lease/LeaseKeepAlive"] {
+        let socket = TokioIo::new(connect(full).await);
+        let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), socket);
+        let (mut sender, connection) = handshake.await.unwrap();
+        tokio::spawn(connection);
+        let request = hyper::Request::post(format!("http://localhost/etcdserverpb.{method}"))
+            .header("content-type", "application/grpc")
+            .header("user-agent", "grpc-python/1.70.0 grpc-c/45.0.0")
+            .body(Full::new(Bytes::new()));
+        let response = sender.send_request(request.unwrap()).await.unwrap();
+        assert_eq!(response.headers()["grpc-status"], "14", "{method}");
+    }
+}
+
+#[tokio::test]
 async fn grpc_health_follows_a_full_disk() {
     let all = cluster().await;
     let full = &all[roles(&all).await[2]];

@@ -7,7 +7,7 @@
 
 use crate::app::App;
 use crate::conn_task::reset_stream_on;
-use crate::disconnect::Disconnect;
+use crate::disconnect::{Disconnect, is_grpc_core};
 use crate::reset::ResetSignal;
 use futures_util::FutureExt as _;
 use h2::Reason;
@@ -23,9 +23,6 @@ use tokio::sync::Notify;
 /// Longer than the 250 ms after which gRPC's `pick_first` tries the next address, and well within
 /// the default timeout of Kubernetes' probes, one second.
 const SETTINGS_DELAY: Duration = Duration::from_millis(400);
-/// Part of the user agent of gRPC for C++, Python, Ruby and PHP. Unlike the others, it does not
-/// repeat a call after `REFUSED_STREAM` (grpcio 1.86), only after a GOAWAY that excludes the call.
-const GRPC_CORE: &str = "grpc-c/";
 /// A GOAWAY frame with `NO_ERROR` and the last stream ID 0: no request was processed (RFC 9113
 /// §6.8). hyper cannot send it, since it counts every request that it has read.
 const GOAWAY_NOTHING_PROCESSED: [u8; 17] = [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -72,7 +69,7 @@ impl ConnectionControl {
             Some(Disconnect::Abort) => return Err(Reason::INTERNAL_ERROR.into()),
             Some(Disconnect::Refuse) => {
                 self.processed.fetch_sub(1, Relaxed);
-                if user_agent.is_some_and(|it| it.to_str().is_ok_and(|it| it.contains(GRPC_CORE))) {
+                if user_agent.as_ref().is_some_and(is_grpc_core) {
                     self.refusal.notify_one();
                     tokio::time::sleep(REFUSAL_WAIT_MAX).await;
                 }
