@@ -94,7 +94,7 @@ func kubernetesLoad(c *cluster, r row) sample {
 		Rate: got.CallsPerSecond(), P50: got.WriteP50.Seconds() * 1000, P99: got.WriteP99.Seconds() * 1000,
 		CPU: got.PerCall(got.CPUSeconds) * 1000, Written: got.PerCall(got.WrittenBytes) / mib * 1000,
 		Switches: got.PerCall(got.ContextSwitches), RSS: float64(got.PeakRSSBytes) / mib,
-		Device: got.PerCall(got.DeviceBytes) / mib * 1000, Anonymous: float64(got.PeakAnonymousBytes) / mib,
+		Device: got.PerCall(got.DeviceBytes) / mib * 1000, Anonymous: float64(got.LastAnonymousBytes) / mib,
 		more: []sample{{Row: readsLine, P50: got.ReadP50.Seconds() * 1000, P99: got.ReadP99.Seconds() * 1000}},
 	}
 }

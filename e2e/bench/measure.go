@@ -32,7 +32,7 @@ type sample struct {
 	Disk     float64 `json:"mib_on_disk,omitempty"`
 	Switches float64 `json:"context_switches_per_request,omitempty"`
 	// Anonymous is the memory that the kernel cannot reclaim, and Group that of control groups, with the page cache.
-	Anonymous float64 `json:"peak_anonymous_mib,omitempty"`
+	Anonymous float64 `json:"last_anonymous_mib,omitempty"`
 	Group     float64 `json:"control_group_mib,omitempty"`
 	Longest   float64 `json:"longest_ms,omitempty"`
 	// Device is from the block device's counter, and Written from /proc/PID/io.

@@ -155,7 +155,7 @@ var sections = []section{
 // The page shows these two groups whole.
 var (
 	memoryFigures = []selection{
-		{"5,000 nodes: anonymous memory", kubernetesMemory, "", anonymousMemory},
+		{"5,000 nodes: anonymous memory at the end", kubernetesMemory, "", anonymousMemory},
 		{"5,000 nodes: with the page cache", kubernetesMemory, "", groupMemory},
 		{"2,000 nodes: smallest container for a member", smallestContainer, "", groupMemory},
 		{"RSS with 250 watchers of a 2.3 MB key", largeKeyRow, "", peakMemory},
@@ -319,8 +319,8 @@ etcd's own benchmark tool where that can generate it. Cases have one member unle
 the members. A p99 of a few milliseconds can halve or double between runs.
 
 RSS flatters rusd: it counts etcd's mapped database file, but not the page cache that rusd reads through, and the kernel
-can reclaim both. In anonymous memory, which it cannot reclaim, rusd needs more than etcd under the Kubernetes workload,
-and much less with a million keys.
+can reclaim both. In anonymous memory, which it cannot reclaim, the gap under the Kubernetes workload is far smaller.
+The cases whose names begin with "memory:" measure that.
 `
 	for _, s := range sections {
 		if len(r.selected(s.figures)) > 0 {

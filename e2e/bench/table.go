@@ -37,7 +37,7 @@ const (
 	writtenPerThousand = "MiB written per 1,000"
 	devicePerThousand  = "MiB to the device per 1,000"
 	contextSwitches    = "Context switches each"
-	anonymousMemory    = "Peak anonymous MiB"
+	anonymousMemory    = "Anonymous MiB at the end"
 	groupMemory        = "Control group MiB"
 	longest            = "Longest ms"
 	onDisk             = "MiB on disk"

@@ -22,6 +22,8 @@ type Result struct {
 	PeakRSSBytes                              int64
 	// PeakAnonymousBytes is the highest sum over the members, of one sample a second.
 	PeakAnonymousBytes int64
+	// LastAnonymousBytes is the last of those samples. The peak can be from loading the pods, which etcd keeps in its log.
+	LastAnonymousBytes int64
 	// DeviceBytes is from DeviceWrittenBytes, and zero without a block device. WrittenBytes is from /proc/PID/io.
 	DeviceBytes float64
 	// GeneratorCPUSeconds is the CPU time of this process.
@@ -60,7 +62,7 @@ func Measure(members []*harness.Node, config Config, duration time.Duration, onS
 			for _, m := range members {
 				anonymous += m.AnonymousRSS()
 			}
-			r.PeakAnonymousBytes = max(r.PeakAnonymousBytes, anonymous)
+			r.PeakAnonymousBytes, r.LastAnonymousBytes = max(r.PeakAnonymousBytes, anonymous), anonymous
 		}
 	})
 	r.GeneratorCPUSeconds += harness.OwnCPU()
