@@ -4,7 +4,7 @@ use super::daemon::{Member, grpc_proxy, roles, single};
 use super::lifecycle::{cluster_with, enters, health, serializable_txn, switch};
 use super::watch::{read, watch};
 use http_body_util::Full;
-use hyper::body::Bytes;
+use hyper::body::{Bytes, Incoming};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rusd::pb::health::health_check_response::ServingStatus;
 use rusd::pb::health::{HealthCheckRequest, health_client::HealthClient};
@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use tonic::Code;
 
 const PATIENCE: Duration = Duration::from_secs(30);
+const GRPCIO: &str = "grpc-python/1.70.0 grpc-c/45.0.0";
 
 async fn cluster() -> Vec<Member> {
     cluster_with(&["--enable-v2"], "disk-room", "while").await
@@ -38,6 +39,23 @@ async fn send(member: &Member, target: &str, headers: &str, body: &str) -> TcpSt
     let head = format!("{target} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}\r\n");
     stream.write_all(format!("{head}{headers}\r\n{body}").as_bytes()).await.unwrap();
     stream
+}
+
+/// Calls `Service/Method` on a new connection, as the library with this user agent.
+async fn grpc_call(
+    member: &Member,
+    method: &str,
+    agent: &str,
+) -> hyper::Result<hyper::Response<Incoming>> {
+    let socket = TokioIo::new(connect(member).await);
+    let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), socket);
+    let (mut sender, connection) = handshake.await.unwrap();
+    tokio::spawn(connection);
+    let request = hyper::Request::post(format!("http://localhost/etcdserverpb.{method}"))
+        .header("content-type", "application/grpc")
+        .header("user-agent", agent)
+        .body(Full::new(Bytes::from_static(b"\0\0\0\0\x03\n\x01k")));
+    sender.send_request(request.unwrap()).await
 }
 
 /// All that the server sends before it closes the connection.
@@ -98,18 +116,9 @@ async fn grpc_clients_of_a_full_member_learn_that_their_calls_had_no_effect() {
     for method in ["Put", "Range"] {
         for (agent, frame) in [
             ("grpc-java-netty/1.70.0", "REFUSED_STREAM, Remote"),
-            ("grpc-python/1.70.0 grpc-c/45.0.0", r#"GoAway(b"", NO_ERROR, Remote)"#),
+            (GRPCIO, r#"GoAway(b"", NO_ERROR, Remote)"#),
         ] {
-            let socket = TokioIo::new(connect(full).await);
-            let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), socket);
-            let (mut sender, connection) = handshake.await.unwrap();
-            tokio::spawn(connection);
-            let request =
-                hyper::Request::post(format!("http://localhost/etcdserverpb.KV/{method}"))
-                    .header("content-type", "application/grpc")
-                    .header("user-agent", agent)
-                    .body(Full::new(Bytes::from_static(b"\0\0\0\0\x03\n\x01k")));
-            let error = sender.send_request(request.unwrap()).await.unwrap_err();
+            let error = grpc_call(full, &format!("KV/{method}"), agent).await.unwrap_err();
             assert!(format!("{:?}", error.source()).contains(frame), "{method}: {error:?}");
         }
     }
@@ -122,15 +131,7 @@ async fn a_stream_of_grpcio_gets_an_error_and_not_the_retry_in_which_it_can_hang
     let full = &all[roles(&all).await[2]];
     fill_disk(full).await;
     for method in ["Watch/Watch", "Lease/LeaseKeepAlive"] {
-        let socket = TokioIo::new(connect(full).await);
-        let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), socket);
-        let (mut sender, connection) = handshake.await.unwrap();
-        tokio::spawn(connection);
-        let request = hyper::Request::post(format!("http://localhost/etcdserverpb.{method}"))
-            .header("content-type", "application/grpc")
-            .header("user-agent", "grpc-python/1.70.0 grpc-c/45.0.0")
-            .body(Full::new(Bytes::new()));
-        let response = sender.send_request(request.unwrap()).await.unwrap();
+        let response = grpc_call(full, method, GRPCIO).await.unwrap();
         assert_eq!(response.headers()["grpc-status"], "14", "{method}");
     }
 }

@@ -141,11 +141,7 @@ struct EngineSnapshot {
 
 impl EngineSnapshot {
     fn removed_rows(&self) -> usize {
-        self.removed.len()
-            + self
-                .checkpoint_tombstones
-                .as_ref()
-                .map_or(0, |checkpoint_tombstones| checkpoint_tombstones.len())
+        self.removed.len() + self.checkpoint_tombstones.as_ref().map_or(0, |rows| rows.len())
     }
 
     /// Whether no state of the file was begun since the start.

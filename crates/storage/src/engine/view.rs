@@ -95,16 +95,8 @@ impl View {
         if begin >= end {
             return Rows { shared, memtables: Vec::new(), below: None, tables: None, next: None };
         }
-        let EngineSnapshot {
-            active,
-            sealed,
-            removed,
-            checkpoint_tombstones,
-            tables,
-            number,
-            last_level,
-            ..
-        } = &self.moment;
+        let EngineSnapshot { active, sealed, removed, tables, number, last_level, .. } =
+            &self.moment;
         let from = (bucket, Bytes::copy_from_slice(from));
         let source = |memtable, from: &RowKey| Source::new(memtable, *number, from, to.clone());
         let last_level = last_level.as_ref().filter(|_| bucket == Bucket::Key as u8);
@@ -119,7 +111,7 @@ impl View {
         };
         let removed = [removed]
             .into_iter()
-            .chain(checkpoint_tombstones)
+            .chain(&self.moment.checkpoint_tombstones)
             .map(|table| source(table.clone(), &from));
         let memtables = self.position_rows(bucket).into_iter();
         let memtables = memtables.chain([active.clone()]).chain(sealed.clone());
@@ -164,17 +156,10 @@ impl RowReader for View {
     fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
         let (bucket, number) = (bucket as u8, self.moment.number);
         let row = (bucket, Bytes::copy_from_slice(key));
-        let EngineSnapshot {
-            active,
-            sealed,
-            removed,
-            checkpoint_tombstones,
-            tables,
-            last_level,
-            ..
-        } = &self.moment;
+        let EngineSnapshot { active, sealed, removed, tables, last_level, .. } = &self.moment;
         let position = self.position_rows(bucket);
-        let memtables = [removed].into_iter().chain(checkpoint_tombstones).chain(&position);
+        let memtables =
+            [removed].into_iter().chain(&self.moment.checkpoint_tombstones).chain(&position);
         let mut memtables = memtables.chain([active]).chain(sealed);
         if let Some(value) = memtables.find_map(|memtable| memtable.get(number, &row)) {
             return Ok(value);
