@@ -126,7 +126,8 @@ pub trait RaftSink: Send + Sync + 'static {
     /// A message to `id` was lost.
     fn unreachable(&self, id: MemberId);
 
-    /// Nobody listens where the peer should: told again and again while that is so.
+    /// The peer's port refuses connections, and its last stream was neither reset nor silent: its
+    /// process has ended. Repeated with each dial.
     fn refused(&self, id: MemberId);
     /// Whether `id` was a member and is none any more.
     fn is_removed(&self, id: MemberId) -> bool;

@@ -325,6 +325,48 @@ async fn reconnects_after_the_server_restarts() {
     }
 }
 
+/// Whether a member reports a peer as ended whose port refuses dials after its streams have ended,
+/// by a reset or by a close.
+async fn reports_refusal(resets: bool) -> bool {
+    let member = node(1, 7).await;
+    // It keeps the port from other tests, and refuses connections once the listener is closed.
+    let bind = |address| {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.set_reuseport(true).unwrap();
+        socket.bind(address).unwrap();
+        socket
+    };
+    let reserved = bind(([127, 0, 0, 1], 0).into());
+    let address = reserved.local_addr().unwrap();
+    let listener = bind(address).listen(8).unwrap();
+    member.transport.add_peer(MemberId(2), vec![tcp(address)]);
+    let head = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.5.17\r\nTransfer-Encoding: chunked\r\n\r\n";
+    let mut streams = Vec::new();
+    while streams.len() < 2 {
+        let (mut socket, mut request) = (listener.accept().await.unwrap().0, Vec::new());
+        while !request.ends_with(b"\r\n\r\n") {
+            request.push(socket.read_u8().await.unwrap());
+        }
+        if request.starts_with(b"GET /raft/stream/") {
+            socket.write_all(head.as_bytes()).await.unwrap();
+            streams.push(socket);
+        }
+    }
+    drop(listener);
+    sleep(2 * DIAL_RETRY).await;
+    for socket in streams.into_iter().filter(|_| resets) {
+        socket.set_zero_linger().unwrap();
+    }
+    let reported = until(|| member.sink.refused.load(Ordering::SeqCst) > 0);
+    timeout(if resets { 5 * DIAL_RETRY } else { WAIT }, reported).await.is_ok()
+}
+
+#[tokio::test]
+async fn a_firewall_that_resets_connections_is_not_taken_for_an_ended_peer() {
+    assert!(reports_refusal(false).await);
+    assert!(!reports_refusal(true).await);
+}
+
 #[tokio::test]
 async fn posts_while_there_is_no_stream() {
     let (a, mut b) = (node(1, 7).await, node(2, 7).await);

@@ -1,6 +1,7 @@
 //! The streams that this member dials at the peer: dialled again for ever, read into raft.
 
 use std::collections::VecDeque;
+use std::error::Error as _;
 use std::io;
 use std::sync::Arc;
 
@@ -39,6 +40,27 @@ impl DialError {
     }
 }
 
+/// Why a stream has ended before its last chunk.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    /// The peer's host has closed the connection, as it does when a process ends.
+    #[error("unexpected EOF")]
+    Closed,
+    #[error("i/o timeout")]
+    Timeout,
+    #[error("{0}")]
+    Broken(String),
+}
+
+impl From<hyper::Error> for ReadError {
+    fn from(error: hyper::Error) -> ReadError {
+        match error.source().and_then(|it| it.downcast_ref()).map(io::Error::kind) {
+            Some(io::ErrorKind::UnexpectedEof) => ReadError::Closed,
+            _ => ReadError::Broken(error.to_string()),
+        }
+    }
+}
+
 /// Dials the local member's own stream at the peer, for ever.
 pub(super) async fn read_loop(contact: Arc<Contact>, stream: Stream) {
     tracing::info!(
@@ -49,22 +71,28 @@ pub(super) async fn read_loop(contact: Arc<Contact>, stream: Stream) {
     );
     let mut retry = interval(DIAL_RETRY);
     retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // A firewall that rejects packets refuses dials too. But it resets or silences a stream, where
+    // the end of a process closes it.
+    let mut was_cut_off = false;
     loop {
         match dial(&contact, stream).await {
             Err(DialError::Unsupported) => {}
             Err(error) => {
-                if error.is_refusal() {
+                if error.is_refusal() && !was_cut_off {
                     contact.context.sink.refused(contact.id);
                 }
                 contact.deactivate(&stream, "dial", &error);
             }
-            Ok((body, _connection)) => read(&contact, stream, body).await,
+            Ok((body, _connection)) => {
+                let end = read(&contact, stream, body).await;
+                was_cut_off = !matches!(end, Ok(()) | Err(ReadError::Closed));
+            }
         }
         retry.tick().await;
     }
 }
 
-async fn read(contact: &Contact, stream: Stream, body: Incoming) {
+async fn read(contact: &Contact, stream: Stream, body: Incoming) -> Result<(), ReadError> {
     contact.activate();
     tracing::info!(
         "stream-reader-type" = %stream,
@@ -73,7 +101,7 @@ async fn read(contact: &Contact, stream: Stream, body: Incoming) {
         "established TCP streaming connection with remote peer"
     );
     let end = read_until_lost(contact, stream, body).await;
-    let error = end.as_ref().err().map_or("EOF", String::as_str);
+    let error = end.as_ref().map_or_else(ReadError::to_string, |()| "EOF".to_owned());
     tracing::warn!(
         "stream-reader-type" = %stream,
         "local-member-id" = %contact.local(),
@@ -81,9 +109,7 @@ async fn read(contact: &Contact, stream: Stream, body: Incoming) {
         error,
         "lost TCP streaming connection with remote peer"
     );
-    if let Err(reason) = end {
-        contact.deactivate(&stream, "read", &reason);
-    }
+    end.inspect_err(|reason| contact.deactivate(&stream, "read", reason))
 }
 
 /// Reads until the peer ends the stream or something is wrong with it.
@@ -91,7 +117,7 @@ async fn read_until_lost(
     contact: &Contact,
     stream: Stream,
     mut body: Incoming,
-) -> Result<(), String> {
+) -> Result<(), ReadError> {
     let mut decoder = match stream {
         Stream::Message => Decoder::message(),
         Stream::MsgApp => Decoder::msgapp(contact.local().0, contact.id.0),
@@ -101,14 +127,16 @@ async fn read_until_lost(
     loop {
         steps.settle(contact).await?;
         let frame = match timeout(wait, body.frame()).await {
-            Err(_) => return Err("i/o timeout".to_owned()),
+            Err(_) => return Err(ReadError::Timeout),
             Ok(None) if decoder.is_between_frames() => return steps.finish(contact).await,
-            Ok(None) => return Err("unexpected EOF".to_owned()),
-            Ok(Some(frame)) => frame.map_err(|error| error.to_string())?,
+            Ok(None) => return Err(ReadError::Closed),
+            Ok(Some(frame)) => frame?,
         };
         let Ok(data) = frame.into_data() else { continue };
         decoder.feed(&data);
-        while let Some(received) = decoder.next_frame().map_err(|error| error.to_string())? {
+        while let Some(received) =
+            decoder.next_frame().map_err(|error| ReadError::Broken(error.to_string()))?
+        {
             if let Received::Message(message) = received {
                 let bytes = message.encoded_len();
                 contact.counters.received_bytes.inc_by(bytes as u64);
@@ -134,7 +162,7 @@ impl Steps {
     }
 
     /// Forgets those that are taken, and waits only while there are too many.
-    async fn settle(&mut self, contact: &Contact) -> Result<(), String> {
+    async fn settle(&mut self, contact: &Contact) -> Result<(), ReadError> {
         loop {
             let full = self.is_full();
             let Some((_, step)) = self.pending.front_mut() else { break };
@@ -147,7 +175,7 @@ impl Steps {
     }
 
     /// Waits for all.
-    async fn finish(&mut self, contact: &Contact) -> Result<(), String> {
+    async fn finish(&mut self, contact: &Contact) -> Result<(), ReadError> {
         while let Some((_, step)) = self.pending.front_mut() {
             let taken = step.await;
             self.pop();
@@ -168,7 +196,7 @@ impl Steps {
 }
 
 /// Messages that are not for this member are dropped, as in etcd; other refusals end the stream.
-fn judge(contact: &Contact, taken: Result<(), StepError>) -> Result<(), String> {
+fn judge(contact: &Contact, taken: Result<(), StepError>) -> Result<(), ReadError> {
     match taken {
         Ok(()) => Ok(()),
         Err(error @ (StepError::Removed | StepError::Mismatch)) => {
@@ -177,7 +205,7 @@ fn judge(contact: &Contact, taken: Result<(), StepError>) -> Result<(), String> 
             }
             Ok(())
         }
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(ReadError::Broken(error.to_string())),
     }
 }
 
