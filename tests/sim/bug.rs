@@ -37,7 +37,7 @@ bugs! {
     MembersNotSecured: from(1, |it| it.churn),
         "election safety, log matching, leader completeness, members";
     /// What a user was permitted counts although users or roles have changed since.
-    PermissionsKept: from(567, |it| it.users), "permission";
+    PermissionsKept: from(1009, |it| it.users), "permission";
     /// A snapshot for a member has no leases.
     LeasesForgotten: twice(1, 1), "leases, machine";
     /// Entries that follow a leader's snapshot do not wait until that is in place, and are lost.
@@ -45,7 +45,7 @@ bugs! {
     /// A start has members begin where the store does, and not at their snapshot.
     OnePosition: twice(1, 1), "machine, members";
     /// The transport does not hear who the members are that a leader's snapshot has.
-    PeersForgotten: from(89, |it| it.churn && it.snapshots), "liveness";
+    PeersForgotten: from(241, |it| it.churn && it.snapshots), "liveness";
     /// A commit index is written down before the entries that came with it.
     CommitBeforeEntries: any(32), "the log ends at";
     /// A member starts on a log that has lost what was synced.
@@ -61,7 +61,7 @@ bugs! {
     LostEntryForgotten: from(LIFECYCLE_FROM + 314, rolls_back),
         "leader completeness, log matching, lost write, another history";
     /// WatchHub does not learn of events that did not fit into its feed.
-    SkipNotReported: twice(1, 245), "watcher";
+    SkipNotReported: twice(1, 271), "watcher";
     /// LeaseKeeper does not learn of the leases in a leader's snapshot.
     LeasesNotRestored: from(414, |it| it.snapshots), "never expires";
     /// DiskKeeper does not repeat the notice that its disk is full.
@@ -71,7 +71,7 @@ bugs! {
     /// A renewal counts only once the leader has applied all that is committed.
     RenewalWaitsForApply: any(SLOW_LEADERS_FROM), "despite a renewal";
     /// A wiped member whose peers are down starts under its old ID, as without `--self-join`.
-    WithoutSelfJoin: any(WIPES_FROM + 3), "leader completeness";
+    WithoutSelfJoin: any(WIPES_FROM + 3), "election safety, leader completeness";
     /// A founder serves clients before a majority of the seeds vote.
     FounderServesAlone: from(WIPES_FROM + 257, |it| it.starts_empty && !it.spares_quorum),
         "lost write";

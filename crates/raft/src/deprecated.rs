@@ -3,6 +3,8 @@
 
 #![allow(deprecated)]
 
+pub mod leader_only;
+
 use crate::driver::{Change, Driver, NodeStatus};
 use crate::effect::{RaftEffect, StoreWork, WalWrite};
 use crate::log::Archive;

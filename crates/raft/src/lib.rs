@@ -8,7 +8,6 @@ pub mod bootstrap;
 pub mod deprecated;
 pub mod driver;
 pub mod effect;
-pub mod leader_only;
 pub mod log;
 pub mod node;
 mod persist;
@@ -17,3 +16,6 @@ pub mod reads;
 pub mod ready;
 pub mod snapshot_transfers;
 pub mod validate;
+
+#[doc(hidden)]
+pub use deprecated::leader_only;

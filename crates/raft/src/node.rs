@@ -13,7 +13,6 @@ mod stalls;
 
 use crate::driver::{Driver, NodeStatus};
 use crate::effect::{CommittedBatch, RaftEffect, StoreWork};
-use crate::leader_only::LeaderOnly;
 use crate::log::Archive;
 use crate::reads::Reads;
 use crate::ready::ReadyOutput;
@@ -68,7 +67,6 @@ pub struct RaftNode<A: Archive, W, R> {
     /// The waiters of proposed entries, which go to the store with the next committed batch.
     proposed_waiters: Vec<(u64, W)>,
     reads: Reads<R>,
-    leader_only: LeaderOnly,
     /// Index of the newest snapshot that came from a leader.
     installed_index: u64,
     /// Messages that still need a snapshot from the store.
@@ -103,7 +101,6 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
             forwarded: Forwarded::default(),
             proposed_waiters: Vec::new(),
             reads: Reads::default(),
-            leader_only: LeaderOnly::default(),
             installed_index: 0,
             snapshot_messages: Vec::new(),
             snapshot_transfers: Sending::default(),
@@ -162,9 +159,20 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         Ok(())
     }
 
-    /// Queues entries that are dropped unless a quorum confirms that this member leads in `term`.
+    /// Appends entries to this member's log if it leads in `term`, and otherwise drops them. Their
+    /// proposer repeats what is dropped.
+    ///
+    /// They are never forwarded (etcd#15247), so they commit before the first entry of any later
+    /// leader, or not at all. A leader renews leases only after that entry. So one that was deposed
+    /// without knowing cannot revoke a lease that its successor has renewed.
     pub fn propose_as_leader(&mut self, term: u64, payloads: Vec<Bytes>) {
-        self.leader_only.push(term, payloads);
+        let status = self.driver.status();
+        if !status.is_leader || status.term != term {
+            let count = payloads.len();
+            tracing::warn!(count, term, "dropped proposals that only the leader may make");
+        } else if !payloads.is_empty() && self.driver.takes_proposals() {
+            let _ = self.driver.propose(payloads);
+        }
     }
 
     /// Takes a peer's message. It may be dropped, as the network may drop it.
@@ -253,7 +261,7 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
             self.propose_change(&mut effects);
             self.propose_batch(&mut effects);
         }
-        self.request_read_indexes(now, unique_id);
+        self.request_read_index(now, unique_id);
         let output = self.driver.process_ready(&mut effects);
         if effects.iter().any(|effect| matches!(effect, RaftEffect::Append(_))) {
             self.last_write = now;
@@ -293,11 +301,6 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         for (context, index) in read_states {
             let readers = self.reads.answered(context);
             effects.extend((!readers.is_empty()).then_some(RaftEffect::ReadIndex(index, readers)));
-            let payloads = self.leader_only.confirmed(context, self.driver.status());
-            if !payloads.is_empty() {
-                // If Raft drops them, their proposer repeats them.
-                let _ = self.driver.propose(payloads);
-            }
         }
     }
 
@@ -347,18 +350,12 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         effects.push(RaftEffect::FailProposals(waiters.into_iter().map(|(_, w)| w).collect()));
     }
 
-    fn request_read_indexes(&mut self, now: Instant, mut unique_id: impl FnMut() -> u64) {
+    fn request_read_index(&mut self, now: Instant, mut unique_id: impl FnMut() -> u64) {
         if !self.driver.can_read_index() {
             return;
         }
         if let Some(context) = self.reads.begin(now, self.is_cancelled.reader, &mut unique_id) {
             self.driver.read_index(context);
-        }
-        if !self.leader_only.is_idle() {
-            let context = unique_id();
-            if self.leader_only.ask(self.driver.status(), now, context) {
-                self.driver.read_index(context);
-            }
         }
     }
 

@@ -22,8 +22,7 @@ pub enum RaftRequest {
     Propose(Proposal<Waiter>),
     /// Asks for an index at or above everything that was committed before the request.
     ReadIndex(ReadWaiter),
-    /// Entries that only the leader of `term` may propose. They are never forwarded, and are
-    /// dropped unless a quorum confirms this member's leadership after they arrived.
+    /// Entries that only the leader of `term` may propose. They are never forwarded.
     ProposeAsLeader {
         term: u64,
         payloads: Vec<Bytes>,

@@ -97,6 +97,22 @@ fn what_is_too_much_comes_back() {
 }
 
 #[test]
+fn revokes_are_appended_at_once_by_the_leader_of_their_term_and_never_forwarded() {
+    let now = SystemClock.now();
+    let mut nodes: Vec<_> = by_hand::led(3).into_iter().map(|it| wrap(it, now)).collect();
+    let term = nodes[0].driver.status().term;
+    let mut sent_entries = |at: usize, term| {
+        let mut disk = Disk::default();
+        nodes[at].propose_as_leader(term, vec!["revoke".into()]);
+        run(&mut nodes[at], now, &mut disk);
+        disk.mail.iter().flat_map(|it| &it.entries).filter(|it| it.data == "revoke").count()
+    };
+    assert_eq!(sent_entries(1, term), 0, "a follower");
+    assert_eq!(sent_entries(0, term - 1), 0, "an earlier leadership");
+    assert_eq!(sent_entries(0, term), 2, "no round trip comes first");
+}
+
+#[test]
 fn an_idle_member_writes_its_commit_index_down_soon() {
     let (now, mut disk) = (SystemClock.now(), Disk::default());
     let mut node = wrap(driver(1, 1), now);

@@ -1,7 +1,5 @@
-//! What only the leader of a term may propose (revokes of expired leases): held until a read-index
-//! round that was asked afterwards shows that this member still leads, and dropped otherwise. A
-//! leader that was paused or cut off believes in itself until messages tell it better, while its
-//! successor may have renewed the lease.
+//! Holds entries until a later read index shows that this member still leads.
+//! [`RaftNode::propose_as_leader`](crate::node::RaftNode::propose_as_leader) needs no such round.
 
 use crate::driver::NodeStatus;
 use bytes::Bytes;
@@ -21,6 +19,7 @@ struct Round {
     payloads: Vec<Bytes>,
 }
 
+#[deprecated = "use `RaftNode::propose_as_leader`"]
 #[derive(Default)]
 pub struct LeaderOnly {
     waiting: Vec<(u64, Bytes)>,
