@@ -190,6 +190,17 @@ impl<A: Archive> Driver<A> {
         self.raw.step(Message { msg_type, from, entries, ..Message::default() }).or(Err(Dropped))
     }
 
+    /// Whether this member leads, and every other voter has responded in its term, so that none of
+    /// them still believes that it leads. A heartbeat response counts, which needs no disk, but
+    /// only until the next check of the quorum.
+    pub fn is_known_as_leader(&self) -> bool {
+        let peers = self.raw.raft.prs();
+        // Raft resets both in each term.
+        let has_responded = |id| peers.get(id).is_some_and(|it| it.recent_active || it.matched > 0);
+        self.raw.raft.state == StateRole::Leader
+            && peers.conf().voters().ids().iter().all(|id| id == self.member.0 || has_responded(id))
+    }
+
     /// Whether a conf change would not be dropped: as [`Driver::takes_proposals`], and a leader has
     /// applied all earlier ones. With one still under way the crate makes an empty entry of it.
     pub fn takes_changes(&self) -> bool {

@@ -5,14 +5,11 @@
 //! proposes the revokes of leases that have expired, and proposes again what did not come through.
 //! With `--experimental-enable-lease-checkpoint` it also has the log keep how long each longer
 //! lease still has, from which the next leader starts; a renewal of such a lease is answered when
-//! the log has removed that again. Both are proposed for this term alone (`raft/leader_only.rs`).
-//!
-//! An earlier leader may still be renewing leases. `predecessor.rs` tracks for how long.
+//! the log has removed that again. Both are proposed for this term alone, and never forwarded.
 
 pub(crate) mod expiries;
 pub(crate) mod handle;
 pub(crate) mod messages;
-mod predecessor;
 pub(crate) mod state;
 
 pub(crate) use handle::LeaseHandle;

@@ -2,9 +2,8 @@
 
 use super::expiries::PendingExpiries;
 use super::messages::ToLeaseKeeper;
-use super::predecessor::Predecessor;
 use crate::actors::handle::lease::ExpiryListener;
-use crate::actors::raft::handle::RaftHandle;
+use crate::actors::raft::handle::{CHECK_QUORUM_TIMEOUTS, RaftHandle};
 use rusd_base::error::{Error, Result};
 use rusd_base::failpoint;
 use rusd_base::ids::LeaseId;
@@ -54,8 +53,8 @@ pub struct LeaseState {
     /// leader.
     waiting: BTreeMap<LeaseId, Waiters>,
     term: u64,
-    /// `None` once no earlier leader can renew leases.
-    predecessor: Option<Predecessor>,
+    /// Until when an earlier leader may renew leases; `None` once none can.
+    predecessor_deadline: Option<Instant>,
     /// When revokes were last proposed.
     revoked_at: Instant,
     /// When all leases are next checked. In between, only an expiry wave goes on.
@@ -83,7 +82,7 @@ impl LeaseState {
             leases: leases.clone(),
             waiting: BTreeMap::new(),
             term: 0,
-            predecessor: None,
+            predecessor_deadline: None,
             revoked_at: now,
             next_look: now + EXPIRY_INTERVAL,
             expiries: None,
@@ -111,18 +110,26 @@ impl LeaseState {
         if self.schedule.promote(term, now, self.terms.extension) {
             self.release_waiting();
             self.term = term;
-            self.predecessor = Some(Predecessor::new(&self.raft, now, self.terms.extension));
+            self.predecessor_deadline = Some(now + CHECK_QUORUM_TIMEOUTS * self.terms.extension);
             self.check_predecessor();
         }
     }
 
+    /// Tells the schedule how long an earlier leader can still renew leases.
+    ///
+    /// Renewals need no quorum. A leader that is cut off grants them until check-quorum deposes it,
+    /// up to two election timeouts after its last contact. etcd's extension of one election timeout
+    /// relies on the election having taken the other. That is not so after a fast failover or a
+    /// leadership transfer, and the winner cannot know when its voters last heard from the old
+    /// leader. So it allows for both timeouts, unless every other voter has responded in its term.
     fn check_predecessor(&mut self) {
-        let Some(predecessor) = &mut self.predecessor else { return };
+        let Some(deadline) = self.predecessor_deadline else { return };
         let now = self.raft.clock().now();
-        let until = predecessor.renews_until(&self.raft, now);
+        let is_undisputed = self.raft.state().raft.undisputed_term() == self.term;
+        let until = if is_undisputed { now.min(deadline) } else { deadline };
         self.schedule.allow_predecessor_until(until);
         if until <= now {
-            self.predecessor = None;
+            self.predecessor_deadline = None;
         }
     }
 
@@ -331,7 +338,6 @@ mod tests {
     use crate::actors::testing::{ManualClock, TestNode};
     use prost::Message as _;
     use rusd_base::clock::Clock as _;
-    use rusd_cluster::members::{Member, Members, add_change};
     use rusd_mvcc::backend::MemBackend;
     use rusd_raft::driver::NodeStatus;
     use rusd_state::lease::LeaseTable;
@@ -361,6 +367,7 @@ mod tests {
         }
 
         fn lead(&self, term: u64) {
+            self.node.publishers.raft.publish_undisputed_term(term);
             self.node.publishers.raft.publish_status(NodeStatus {
                 term,
                 is_leader: true,
@@ -405,24 +412,18 @@ mod tests {
         assert!(!world.keeper().schedule.is_leading());
     }
 
-    /// Seconds after the promotion at which the lease expires, with another voter that has
-    /// acknowledged the log up to `matched`.
-    fn expiry_with_a_peer(matched: u64, is_renewed: bool) -> u64 {
-        let mut world = World::new();
-        let (mut members, url) = (Members::default(), "http://127.0.0.1:1".to_owned());
-        let peer = Member { id: 2, peer_urls: vec![url], ..Member::default() };
-        members.apply(&add_change(&peer)).unwrap();
-        world.node.publishers.store.publish_members(members);
+    /// Seconds after the promotion in term 5 at which the lease expires, if all voters were last
+    /// known to follow this member in `undisputed_term`.
+    fn expiry(undisputed_term: u64, is_renewed: bool) -> u64 {
+        let world = World::new();
         world.lead(5);
+        world.node.publishers.raft.publish_undisputed_term(undisputed_term);
         let mut keeper = world.keeper();
         if is_renewed {
             assert_eq!(renew(&mut keeper).try_recv().unwrap(), Ok(10));
         }
         let mut seconds = 0;
         while !is_revoking(&mut keeper) {
-            while let Some(RaftRequest::Progress { reply, .. }) = world.node.requests.take() {
-                let _ = reply.send(Ok((matched, 9)));
-            }
             world.pass(1);
             seconds += 1;
         }
@@ -431,8 +432,8 @@ mod tests {
 
     #[test]
     fn leases_wait_two_election_timeouts_for_a_silent_voter() {
-        assert_eq!([false, true].map(|is_renewed| expiry_with_a_peer(0, is_renewed)), [12, 12]);
-        assert_eq!([false, true].map(|is_renewed| expiry_with_a_peer(9, is_renewed)), [11, 11]);
+        assert_eq!([false, true].map(|is_renewed| expiry(4, is_renewed)), [12, 12]);
+        assert_eq!([false, true].map(|is_renewed| expiry(5, is_renewed)), [11, 10]);
     }
 
     #[test]

@@ -22,6 +22,7 @@ pub struct PublishedRaft {
     leader_changed_at: ArcSwap<Option<Instant>>,
     leader_changes: AtomicU64,
     snapshot_index: AtomicU64,
+    undisputed_term: AtomicU64,
     /// Complete up to the commit index while this member leads others.
     pub(crate) unapplied_leases: UnappliedLeases,
 }
@@ -46,6 +47,11 @@ impl PublishedRaft {
     /// When RaftActor last resumed after it had missed several ticks.
     pub(crate) fn resumed_at(&self) -> Option<Instant> {
         **self.resumed_at.load()
+    }
+
+    /// The newest term in which this member led, and all other voters knew it; 0: none.
+    pub(crate) fn undisputed_term(&self) -> u64 {
+        self.undisputed_term.load(Ordering::Acquire)
     }
 
     /// When the leader was last replaced or lost.
@@ -95,6 +101,10 @@ impl Publisher<PublishedRaft> {
     /// Publishes what newly committed entries do to leases. IMPORTANT: before their commit index.
     pub(crate) fn publish_committed(&self, entries: &[Entry]) {
         self.raft.unapplied_leases.record(entries, self.store.applied_index());
+    }
+
+    pub(crate) fn publish_undisputed_term(&self, term: u64) {
+        self.raft.undisputed_term.store(term, Ordering::Release);
     }
 
     pub fn publish_leader_change(&self, now: Instant) {

@@ -263,6 +263,14 @@ impl<L: Archive> RaftState<L> {
         if status.leader != before.leader {
             state.publish_leader_change(self.now());
         }
+        self.publish_undisputed_term();
+    }
+
+    fn publish_undisputed_term(&self) {
+        let (term, state) = (self.raft.driver.status().term, &self.links.state);
+        if state.raft.undisputed_term() < term && self.raft.driver.is_known_as_leader() {
+            state.publish_undisputed_term(term);
+        }
     }
 
     fn tick_if_due(&mut self, io: &mut impl RaftIo<L>) -> Result<(), String> {
@@ -277,6 +285,7 @@ impl<L: Archive> RaftState<L> {
             state.publish_resumption(now);
         }
         state.publish_tick(now);
+        self.publish_undisputed_term();
         self.raft.follow_lifecycle(state.lifecycle.get(), &state.disk.status().successors);
         let effects = self.raft.on_tick(now, io.busy_since())?;
         self.run_effects(effects, io)?;

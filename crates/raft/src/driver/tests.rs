@@ -167,6 +167,24 @@ fn a_single_member_leads_at_term_2_and_commits_after_its_save() {
 }
 
 #[test]
+fn a_voter_whose_disk_hangs_acknowledges_a_new_leader_by_its_heartbeat_response() {
+    let mut nodes: Vec<_> = (1..=3).map(|id| node(id, 3)).collect();
+    nodes[0].campaign().unwrap();
+    talk(&mut nodes, |message| message.to == 3);
+    let mut stalled = nodes.pop().unwrap();
+    assert!(nodes[0].status().is_leader && !nodes[0].is_known_as_leader());
+    let (mut leader, mut disk) =
+        (Outside::default(), Outside { stalls: true, ..Outside::default() });
+    nodes[0].tick();
+    run(&mut nodes[0], &mut leader);
+    leader.mail.into_iter().filter(|it| it.to == 3).for_each(|it| stalled.step(it).unwrap());
+    run(&mut stalled, &mut disk);
+    disk.mail.into_iter().for_each(|response| nodes[0].step(response).unwrap());
+    assert_eq!(nodes[0].progress(MemberId(3)).unwrap().0, 0);
+    assert!(nodes[0].is_known_as_leader() && !nodes[1].is_known_as_leader());
+}
+
+#[test]
 fn neither_a_learner_nor_a_voter_leaves_a_member_alone() {
     for kind in [ConfChangeType::AddLearnerNode, ConfChangeType::AddNode] {
         let mut nodes = led(1);

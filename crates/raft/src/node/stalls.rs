@@ -12,8 +12,11 @@ use std::time::{Duration, Instant};
 /// tick and the election, that is still within the timeout after which an etcd leader is replaced.
 pub(super) const TRANSFER_TENTHS: u32 = 7;
 /// A member does so once in this time: each new leader restarts all leases, so where disks take
-/// turns in being slow, leaders should not. A stalled disk is exempt.
+/// turns in being slow, leaders should not.
 pub(super) const TRANSFER_INTERVAL_MIN: Duration = Duration::from_secs(60);
+/// Tenths of the election timeout after which it does so however recently it last did. By then the
+/// first of two followers has usually campaigned against an etcd leader.
+const REPEATED_TRANSFER_TENTHS: u32 = 13;
 /// A disk counts as stalled after the election timeout, and not before this. The member then fails
 /// its readiness probes.
 pub(super) const STALL_MIN: Duration = Duration::from_secs(2);
@@ -34,9 +37,12 @@ impl<A: Archive, W, R> RaftNode<A, W, R> {
         let term = self.status.term;
         // A transfer in this term has failed, and is tried again.
         let is_recent = |(of, at)| of < term && now < at + TRANSFER_INTERVAL_MIN;
+        let tenths = match self.last_transfer.is_some_and(is_recent) {
+            true => REPEATED_TRANSFER_TENTHS,
+            false => TRANSFER_TENTHS,
+        };
         if !self.status.is_leader
-            || elapsed < self.election_timeout * TRANSFER_TENTHS / 10
-            || self.last_transfer.is_some_and(is_recent)
+            || elapsed < self.election_timeout * tenths / 10
             || !self.driver.takes_proposals()
         {
             return;

@@ -172,7 +172,8 @@ fn leadership_transfer_follows_the_election_timeout() {
 
 #[test]
 fn hung_leader_transfers_leadership_however_recently_it_last_did() {
-    assert!(hands_over(stalls::STALL_MIN, 0, Duration::ZERO, 1));
+    assert!(hands_over(Duration::from_millis(1_300), 0, Duration::ZERO, 1), "no later than etcd");
+    assert!(!hands_over(Duration::from_millis(1_200), 0, Duration::ZERO, 1));
     assert!(!hands_over(stalls::STALL_MIN, 0, Duration::ZERO, 5));
     assert!(!hands_over(10 * stalls::STALL_MIN, 2, Duration::ZERO, 1), "all disks hang");
 }
