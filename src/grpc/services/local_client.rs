@@ -16,7 +16,7 @@ use rpc::range_request::{SortOrder, SortTarget};
 use rpc::request_op::Request as Op;
 use rpc::response_op::Response as OpResponse;
 use rusd_base::error::Error;
-use rusd_cluster::lifecycle::Availability;
+use rusd_cluster::lifecycle::{Availability, Lifecycle, State};
 use rusd_mvcc::{Listed, RangeDelivery, Reader, watch::Spec};
 use rusd_pb::etcdserverpb as rpc;
 use rusd_pb::mvccpb::KeyValue;
@@ -77,6 +77,12 @@ fn through_client(status: Status) -> Status {
     }
 }
 
+/// Whether a Lock or Campaign whose key is written has to wait for the member. That includes a
+/// stalled one that is also gone: an etcd whose disk hangs notices no other fault.
+fn delays(lifecycle: Lifecycle) -> bool {
+    lifecycle.availability() == Availability::Slow || lifecycle.is(State::DiskStalled)
+}
+
 impl Caller {
     /// The caller of `request`, and its message.
     pub(super) fn of<T>(context: &Arc<GrpcContext>, request: Request<T>) -> (Caller, T) {
@@ -118,11 +124,11 @@ impl Caller {
         let lifecycle = &self.context.node.state().lifecycle;
         loop {
             match step().await {
-                Err(_) if lifecycle.is(Availability::Slow) => {}
+                Err(_) if delays(lifecycle.get()) => {}
                 Err(status) if status.message() == Error::LeaderChanged.text() => {}
                 result => return result,
             }
-            lifecycle.stall_ended().await;
+            lifecycle.wait_for(|now| !delays(now)).await;
         }
     }
 
@@ -138,12 +144,11 @@ impl Caller {
         wait: impl Future<Output = Result<T, Status>>,
     ) -> Result<Result<T, Status>, Status> {
         let lifecycle = &self.context.node.state().lifecycle;
+        let ends_call = |now: Lifecycle| now.availability() == Availability::Gone && !delays(now);
         let shutdown_guard = tokio::select! {
             biased;
             () = gone.wait() => None,
-            () = lifecycle.wait_for(|now| now.availability() == Availability::Gone) => {
-                return Err(Error::Unhealthy.into());
-            }
+            () = lifecycle.wait_for(ends_call) => return Err(Error::Unhealthy.into()),
             result = wait => return Ok(result),
             guard = lifecycle.stopping() => Some(guard),
         };

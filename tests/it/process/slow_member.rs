@@ -1,6 +1,6 @@
 //! A member whose disk stalls is slow, and costs its clients nothing else.
 
-use super::daemon::{Member, grpc_proxy, roles};
+use super::daemon::{Member, grpc_proxy, members, roles};
 use super::lease::renew;
 use super::lifecycle::{cluster_with, enters, from_go, health, serializable_txn, switch};
 use super::lock::{has, holds, lock, revoke};
@@ -107,6 +107,37 @@ async fn lock_and_campaign_wait_through_a_long_stall() {
     revoke(leader, 1).await;
     waiter.await.unwrap().unwrap();
     candidate.await.unwrap().unwrap();
+    holds(leader, &[2]).await;
+}
+
+#[tokio::test]
+async fn lock_waits_through_a_stall_in_which_the_disk_is_full() {
+    let full_switch = |member: &Member| member.data_dir().with_extension("full");
+    let mut all = members(3, &[]);
+    for member in &mut all {
+        let (hang, full) = (switch(member), full_switch(member));
+        let (hang, full) = (hang.display(), full.display());
+        member.start(&format!("wal-sync=return(hang {hang});disk-room=return(while {full})"));
+    }
+    for member in &all {
+        member.ready().await;
+    }
+    let [leader, _, slow] = roles(&all).await.map(|at| &all[at]);
+    for id in 1..=2 {
+        leader.grant(id, LONG).await;
+    }
+    lock(leader, 1).await.unwrap().unwrap();
+    let waiter = lock(slow, 2);
+    slow.measures("etcd_debugging_mvcc_watcher_total", "1").await;
+    stall(slow, leader).await;
+
+    std::fs::write(full_switch(slow), "").unwrap();
+    slow.until("gone", async || health(slow, "").await == ServingStatus::NotServing).await;
+    std::fs::remove_file(full_switch(slow)).unwrap();
+    slow.until("slow again", async || health(slow, "").await == ServingStatus::Serving).await;
+    resume(slow);
+    revoke(leader, 1).await;
+    waiter.await.unwrap().unwrap();
     holds(leader, &[2]).await;
 }
 
