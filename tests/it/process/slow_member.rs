@@ -197,6 +197,19 @@ async fn leader_that_was_paused_renews_only_with_a_quorum() {
     assert!(!matches!(renewal, Ok(Ok(_))), "{renewal:?}");
 }
 
+/// etcd before 3.7.5 waits for a read index there, and so for its own disk.
+#[tokio::test]
+async fn former_leader_that_was_paused_forwards_a_renewal_without_catching_up() {
+    let all = cluster().await;
+    let [former, other, _] = roles(&all).await.map(|at| &all[at]);
+    former.grant(1, LONG).await;
+    hang(former);
+    former.signal(Signal::STOP);
+    other.until("a new leader", async || other.put("k", "v").await.is_ok()).await;
+    former.signal(Signal::CONT);
+    assert_eq!(timeout(PATIENCE, renew(former, 1)).await.unwrap().unwrap(), LONG);
+}
+
 #[tokio::test]
 async fn proxy_does_not_join_renewals_to_one_that_hangs() {
     let all = cluster().await;
