@@ -19,7 +19,7 @@ pub struct PublishedLifecycle {
     current: ArcSwap<Lifecycle>,
     /// Its receivers are the [`ShutdownGuard`]s.
     shutdown_guards: watch::Sender<()>,
-    /// Whether the member has been gone, and has not been seen to catch up since.
+    /// Whether the member has been slow or gone, and has not been seen to catch up since.
     may_lag: AtomicBool,
 }
 
@@ -52,7 +52,7 @@ impl PublishedLifecycle {
         change(current) != current
             && self.changes.send_if_modified(|lifecycle| {
                 let before = std::mem::replace(lifecycle, change(*lifecycle));
-                if before.availability() == Availability::Gone {
+                if before.availability() != Availability::Serving {
                     self.may_lag.store(true, Ordering::SeqCst);
                 }
                 self.current.store(Arc::new(*lifecycle));
@@ -83,8 +83,9 @@ impl PublishedLifecycle {
         self.wait_for(|lifecycle| lifecycle.availability() != Availability::Slow).await;
     }
 
-    /// Waits for `linearizable_read` if the member is back from being gone while the others have a
-    /// quorum. An etcd that has exited serves nothing after its restart until it has caught up.
+    /// Waits for `linearizable_read` if the member is back from being slow or gone while the others
+    /// have a quorum. An etcd that has exited serves nothing after its restart until it has caught
+    /// up, and a disk that is back has yet to write what was committed during its stall.
     pub(crate) async fn catch_up(&self, linearizable_read: impl Future<Output = Result<()>>) {
         if self.may_lag.load(Ordering::SeqCst)
             && self.get().others_are_a_quorum()

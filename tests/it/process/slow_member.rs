@@ -9,6 +9,7 @@ use rusd::pb::etcdserverpb as rpc;
 use rusd::pb::health::health_check_response::ServingStatus;
 use rusd::pb::v3electionpb::CampaignRequest;
 use rustix::process::Signal;
+use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Request};
@@ -21,6 +22,24 @@ const MOMENT: Duration = Duration::from_millis(700);
 
 async fn cluster() -> Vec<Member> {
     cluster_with(&[], "wal-sync", "hang").await
+}
+
+fn second_switch(member: &Member) -> PathBuf {
+    member.data_dir().with_extension("second-fault")
+}
+
+/// As [`cluster`], with another failpoint that holds while a member's [`second_switch`] exists.
+async fn cluster_with_also(failpoint: &str, action: &str) -> Vec<Member> {
+    let mut all = members(3, &[]);
+    for member in &mut all {
+        let stall = format!("wal-sync=return(hang {})", switch(member).display());
+        let second = second_switch(member);
+        member.start(&format!("{stall};{failpoint}=return({action} {})", second.display()));
+    }
+    for member in &all {
+        member.ready().await;
+    }
+    all
 }
 
 fn hang(member: &Member) {
@@ -82,6 +101,23 @@ async fn watch_outlasts_a_long_stall_unless_it_requires_a_leader() {
 }
 
 #[tokio::test]
+async fn first_snapshot_after_a_stall_has_the_writes_that_the_member_missed() {
+    let all = cluster_with_also("apply-put", "hang").await;
+    let [leader, _, slow] = roles(&all).await.map(|at| &all[at]);
+    stall(slow, leader).await;
+    leader.put("missed-key", "v").await.unwrap();
+    std::fs::write(second_switch(slow), "").unwrap();
+    resume(slow);
+    enters(slow, "serving").await;
+    let resume_apply = async {
+        sleep(MOMENT).await;
+        std::fs::remove_file(second_switch(slow)).unwrap();
+    };
+    let (file, ()) = tokio::join!(super::snapshot::snapshot(slow), resume_apply);
+    assert!(file.windows(10).any(|bytes| bytes == b"missed-key"));
+}
+
+#[tokio::test]
 async fn lock_and_campaign_wait_through_a_long_stall() {
     let all = cluster().await;
     let [leader, _, slow] = roles(&all).await.map(|at| &all[at]);
@@ -112,16 +148,7 @@ async fn lock_and_campaign_wait_through_a_long_stall() {
 
 #[tokio::test]
 async fn lock_waits_through_a_stall_in_which_the_disk_is_full() {
-    let full_switch = |member: &Member| member.data_dir().with_extension("full");
-    let mut all = members(3, &[]);
-    for member in &mut all {
-        let (hang, full) = (switch(member), full_switch(member));
-        let (hang, full) = (hang.display(), full.display());
-        member.start(&format!("wal-sync=return(hang {hang});disk-room=return(while {full})"));
-    }
-    for member in &all {
-        member.ready().await;
-    }
+    let all = cluster_with_also("disk-room", "while").await;
     let [leader, _, slow] = roles(&all).await.map(|at| &all[at]);
     for id in 1..=2 {
         leader.grant(id, LONG).await;
@@ -131,9 +158,9 @@ async fn lock_waits_through_a_stall_in_which_the_disk_is_full() {
     slow.measures("etcd_debugging_mvcc_watcher_total", "1").await;
     stall(slow, leader).await;
 
-    std::fs::write(full_switch(slow), "").unwrap();
+    std::fs::write(second_switch(slow), "").unwrap();
     slow.until("gone", async || health(slow, "").await == ServingStatus::NotServing).await;
-    std::fs::remove_file(full_switch(slow)).unwrap();
+    std::fs::remove_file(second_switch(slow)).unwrap();
     slow.until("slow again", async || health(slow, "").await == ServingStatus::Serving).await;
     resume(slow);
     revoke(leader, 1).await;
