@@ -25,6 +25,8 @@ type outcome struct {
 	// Counts also has the number of violations of each property, and Violations the first of each.
 	Counts     check.Counts
 	Violations map[history.Property]string
+	// EndedLate is that of package check, for the last round.
+	EndedLate map[int]bool
 	// Calls, of the last round, and Notes are as in a history.
 	Calls map[string]map[string]int
 	Notes []string
@@ -248,6 +250,7 @@ func (p *player) checkHistory() {
 		violations, counts := check.History(h, check.Rules{ElectionTimeout: p.Model.ElectionTimeout, Isolating: p.scenario.Isolates()})
 		p.result.add(violations...)
 		p.Counts.Merge(counts)
+		p.result.EndedLate = check.EndedLate(h, p.Model.ElectionTimeout)
 		p.result.Calls, p.result.Notes = h.Calls, append(p.result.Notes, h.Notes...)
 		// A Lock may still return.
 		h.Calls = map[string]map[string]int{}

@@ -30,6 +30,17 @@ func TestVerdict(t *testing.T) {
 	outage := outcome{Counts: check.Counts{"json": {check.LostSessions: 3, check.FailedCalls: 9}}}
 	onlyLocks := outcome{Counts: check.Counts{"json": {check.LostSessions: 3, check.FailedCalls: 2, check.FailedLocks: 2}}}
 	oneMoreSession.rusd.Counts["proxy"][check.FailedCalls] = 1
+	// A letter for each attempt at a grant: the lease ended Late or On time, or the grant failed.
+	leases := func(letters string) *outcome {
+		o := with("clientv3", check.LateLeases, 0, float64(strings.Count(letters, "L"))).rusd
+		o.EndedLate = map[int]bool{}
+		for serial, letter := range letters {
+			if letter != '-' {
+				o.EndedLate[serial] = letter == 'L'
+			}
+		}
+		return &o
+	}
 	const passes, repeats = "passes", "repeats"
 	for _, test := range []struct {
 		name, scenario, want string
@@ -47,6 +58,8 @@ func TestVerdict(t *testing.T) {
 		{"sessions lost on slow links, as on etcd", "slow-links m2", passes, []run{{onlyLocks, &onlyLocks}}},
 		{"sessions lost in an outage, as on etcd", "", passes, []run{{outage, &outage}}},
 		{"lock keys where etcd leaves none", "", repeats, []run{with("json", check.OrphanedLockKeys, 0, 1)}},
+		{"late leases that etcd did not grant", "", passes, []run{{*leases("OLLLLO"), leases("O----O")}}},
+		{"late leases that etcd ended on time", "", repeats, []run{{*leases("LLL---"), leases("OOOLLL")}}},
 		{"worse, then not", "", passes, []run{manyFailed, manyFailed, even}},
 		{"worse in different figures", "", passes, []run{manyFailed, longGap}},
 		{"gap within a long election timeout", "election-timeout=3s", passes, []run{longGap}},

@@ -61,13 +61,23 @@ func (r run) limit(f figure, s faults.Scenario) float64 {
 		// The calls of one second, which may be in flight when a member fails.
 		margin = float64(max(1, s.Load().Callers)) / s.Load().Pause.Seconds()
 	case check.LateLeases:
-		// A cluster that is down grants no leases, so it is their shares that are compared.
-		etcd *= max(1, r.rusd.Counts[f.client][check.AllLeases]/max(1, r.etcd.Counts[f.client][check.AllLeases]))
-		margin = float64(electionJitter / clients.LeaseInterval)
+		// Only leases that both clusters have granted are compared. Otherwise one that refuses them would look better.
+		etcd -= r.etcd.lateLeasesUnknownTo(r.rusd)
+		margin = float64(electionJitter/clients.LeaseInterval) + r.rusd.lateLeasesUnknownTo(*r.etcd)
 	case check.StaleBackups, check.FailedBackups:
 		margin = float64(electionJitter / clients.BackupInterval)
 	}
 	return toleratedRatio*etcd + margin
+}
+
+// lateLeasesUnknownTo counts the leases that ended late, and whose grant failed in the other outcome.
+func (o outcome) lateLeasesUnknownTo(other outcome) (count float64) {
+	for serial, isLate := range o.EndedLate {
+		if _, isKnown := other.EndedLate[serial]; isLate && !isKnown {
+			count++
+		}
+	}
+	return count
 }
 
 // isComparable reports whether rusd is meant to match etcd in a figure. It is not where etcd stays available by giving

@@ -33,7 +33,7 @@ const FailedLocks Metric = "Failed Locks"
 const (
 	allCalls       Metric = "Calls"
 	allEvents      Metric = "Events watched"
-	AllLeases      Metric = "Leases abandoned"
+	allLeases      Metric = "Leases abandoned"
 	allLocks       Metric = "Locks acquired"
 	allBackups     Metric = "Backups"
 	objectCalls    Metric = "Calls to leases, users and roles"
@@ -45,7 +45,7 @@ const (
 
 var (
 	Availability = []Metric{FailedCalls, WriteGap, WatchSilence, CancelledWatches, LostSessions, OrphanedLockKeys, LateLeases, StaleBackups, FailedBackups}
-	Volume       = []Metric{allCalls, allEvents, AllLeases, allLocks, allBackups, objectCalls, exemptReads, undecided, CopiesServed, CopiesUnusable}
+	Volume       = []Metric{allCalls, allEvents, allLeases, allLocks, allBackups, objectCalls, exemptReads, undecided, CopiesServed, CopiesUnusable}
 )
 
 // IsDuration reports whether the metric is a maximum in seconds, and not a sum.
@@ -159,16 +159,28 @@ func (c *checker) measureWatches() {
 	}
 }
 
-func (c *checker) measureLeases() {
+// EndedLate returns for each abandoned lease with a key, by its serial number, whether it outlasted its TTL for too long.
+func EndedLate(h *history.History, electionTimeout time.Duration) map[int]bool {
 	// Servers look for expired leases twice a second, and the revocation takes a commit.
-	overrunLimit := time.Second + c.ElectionTimeout
-	deletions, versions := c.Deletions(), versionsOf(c.log)
-	for id, lease := range c.Leases {
-		ended := cmp.Or(deletions[history.LeaseKey(c.Prefix, id)], c.LoadEnded)
-		c.countIf(lease.LostBy != "", lease.LostBy, LostSessions)
-		c.countIf(lease.Abandoned && lease.HasKey, history.AllEndpoints, AllLeases)
-		c.countIf(lease.Abandoned && lease.HasKey && ended > lease.LastUsed+lease.TTL+overrunLimit, history.AllEndpoints, LateLeases)
+	overrunLimit := time.Second + electionTimeout
+	isLate, deletions := map[int]bool{}, h.Deletions()
+	for id, lease := range h.Leases {
+		if lease.Abandoned && lease.HasKey {
+			isLate[lease.Serial] = cmp.Or(deletions[history.LeaseKey(h.Prefix, id)], h.LoadEnded) > lease.LastUsed+lease.TTL+overrunLimit
+		}
 	}
+	return isLate
+}
+
+func (c *checker) measureLeases() {
+	for _, lease := range c.Leases {
+		c.countIf(lease.LostBy != "", lease.LostBy, LostSessions)
+	}
+	for _, isLate := range EndedLate(c.History, c.ElectionTimeout) {
+		c.counts.Add(history.AllEndpoints, allLeases, 1)
+		c.countIf(isLate, history.AllEndpoints, LateLeases)
+	}
+	versions := versionsOf(c.log)
 	for _, attempt := range c.Locks {
 		c.countIf(attempt.Acquired != 0, attempt.Client, allLocks)
 		// The client has abandoned the lease. A key that stays as long would have held the lock for a client that goes on.

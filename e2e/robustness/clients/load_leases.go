@@ -29,7 +29,7 @@ func (l *Load) shortTTL() time.Duration {
 }
 
 // grant creates a lease and its key.
-func (l *Load) grant(u *user, ttl time.Duration, abandoned bool) (id int64, err error) {
+func (l *Load) grant(u *user, ttl time.Duration) (id int64, err error) {
 	sent := history.Now()
 	response, err := l.call(u, &pb.LeaseGrantRequest{TTL: int64(ttl.Seconds())})
 	if err != nil {
@@ -38,9 +38,7 @@ func (l *Load) grant(u *user, ttl time.Duration, abandoned bool) (id int64, err 
 	granted := response.(*pb.LeaseGrantResponse)
 	l.history.Record(func(h *history.History) { h.Lease(granted.ID).Confirm(sent, granted.TTL) })
 	_, err = l.call(u, &pb.PutRequest{Key: []byte(history.LeaseKey(l.history.Prefix, granted.ID)), Lease: granted.ID})
-	l.history.Record(func(h *history.History) {
-		h.Lease(granted.ID).HasKey, h.Lease(granted.ID).Abandoned = err == nil, abandoned
-	})
+	l.history.Record(func(h *history.History) { h.Lease(granted.ID).HasKey = err == nil })
 	return granted.ID, err
 }
 
@@ -48,8 +46,11 @@ func (l *Load) grant(u *user, ttl time.Duration, abandoned bool) (id int64, err 
 // which a deposed leader may go on, and gives up at the first error, so that its last renewal can come from such a leader.
 func startAbandonedLeases(l *Load) {
 	c := l.newClientv3(cluster.AppUser, endpoints(l.members)...)
-	useLease := func() {
-		id, err := l.grant(newUser(history.AllEndpoints, c, nil), l.shortTTL(), true)
+	useLease := func(serial int) {
+		id, err := l.grant(newUser(history.AllEndpoints, c, nil), l.shortTTL())
+		if id != 0 {
+			l.history.Record(func(h *history.History) { h.Lease(id).Abandoned, h.Lease(id).Serial = true, serial })
+		}
 		if err != nil {
 			return
 		}
@@ -62,7 +63,7 @@ func startAbandonedLeases(l *Load) {
 			}
 		}
 	}
-	l.every(l.leasing, LeaseInterval, func(int) func() { return useLease })
+	l.every(l.leasing, LeaseInterval, func(serial int) func() { return func() { useLease(serial) } })
 }
 
 // AwaitExpiry waits until the keys of all abandoned leases are gone.
@@ -94,7 +95,7 @@ type session struct {
 // newSession has a TTL that lasts through an election.
 func (l *Load) newSession(u *user) (s session, err error) {
 	ttl := 2 * l.shortTTL()
-	if s.lease, err = l.grant(u, ttl, false); err != nil {
+	if s.lease, err = l.grant(u, ttl); err != nil {
 		return s, err
 	}
 	s.Context, s.abandon = context.WithCancel(l.calling)

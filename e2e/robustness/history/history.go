@@ -136,8 +136,10 @@ type Lease struct {
 	TTL      time.Duration
 	// HasKey is whether the put of its LeaseKey was acknowledged.
 	HasKey bool
-	// Abandoned is set if its client is to stop renewing it before the round ends.
+	// Abandoned is set if its client is to stop renewing it before the round ends. Serial then counts the attempts at
+	// such a grant, which both clusters of a comparison make at the same times.
 	Abandoned bool
+	Serial    int
 	// LostBy is the kind of client that could not keep it alive as its first session, or "".
 	LostBy string
 }
