@@ -67,7 +67,7 @@ bugs! {
     /// DiskKeeper does not repeat the notice that its disk is full.
     FullNoticeSentOnce: from(LIFECYCLE_FROM, |it| !it.churn), "full disks";
     /// A LeaseKeeper that was restarted renews a lease whose revoke is still on its way.
-    RevokesForgotten: any(461), "before its time";
+    RevokesForgotten: any(SLOW_LEADERS_FROM), "before its time";
     /// A renewal counts only once the leader has applied all that is committed.
     RenewalWaitsForApply: any(SLOW_LEADERS_FROM), "despite a renewal";
     /// A wiped member whose peers are down starts under its old ID, as without `--self-join`.

@@ -14,7 +14,7 @@ use rusd_base::limits::{
 use rusd_obs::metrics::metrics;
 use rusd_pb::etcdserverpb as rpc;
 use rusd_state::lease::renewals::Renewals;
-use rusd_state::lease::schedule::{Checkpointed, Renewal, Schedule};
+use rusd_state::lease::schedule::{Checkpointed, Granted, Renewal, Schedule};
 use rusd_state::lease::{Change, LeaseReader};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -65,6 +65,19 @@ pub struct LeaseState {
     raft: RaftHandle,
 }
 
+/// The leases that a schedule starts from.
+///
+/// A restart or a snapshot loses checkpoints that are not persisted, while other members may still
+/// have them and would go by them as leaders. So where checkpoints are made, a lease without one
+/// gets one of its whole TTL. That shortens nothing, and its next renewal clears it everywhere.
+fn stored_leases(leases: &LeaseReader, terms: Terms) -> Vec<Granted> {
+    let mut granted = leases.granted();
+    if terms.checkpoint_interval.is_some() {
+        granted.iter_mut().filter(|it| it.remaining == 0).for_each(|it| it.remaining = it.ttl);
+    }
+    granted
+}
+
 impl LeaseState {
     /// Starts from the published leases. What StoreActor told and this has not yet seen is in the
     /// view already, and comes again without harm. Where this member leads and was promoted, every
@@ -78,7 +91,11 @@ impl LeaseState {
     ) -> LeaseState {
         let now = raft.clock().now();
         let mut keeper = LeaseState {
-            schedule: Schedule::new(leases.granted(), terms.checkpoint_interval, renewals),
+            schedule: Schedule::new(
+                stored_leases(leases, terms),
+                terms.checkpoint_interval,
+                renewals,
+            ),
             leases: leases.clone(),
             waiting: BTreeMap::new(),
             term: 0,
@@ -318,7 +335,7 @@ impl LeaseState {
             ToLeaseKeeper::Restored => {
                 // A member that leads, after a snapshot or a repair, is promoted afterwards.
                 self.release_waiting();
-                self.schedule.restart(self.leases.granted());
+                self.schedule.restart(stored_leases(&self.leases, self.terms));
             }
             ToLeaseKeeper::Renew { id, reply } => self.renew(id, reply),
             ToLeaseKeeper::Remaining { id, reply } => {
@@ -349,6 +366,7 @@ mod tests {
     }
 
     const LEASE: LeaseId = LeaseId(7);
+    const NO_CHECKPOINT: Change = Change::Checkpointed { id: LEASE, remaining: 0 };
 
     impl World {
         fn new() -> World {
@@ -359,7 +377,14 @@ mod tests {
             World { node: TestNode::new(clock.clone()), clock, leases }
         }
 
+        /// A keeper that knows that the lease has no checkpoint.
         fn keeper(&self) -> LeaseState {
+            let mut keeper = self.restarted_keeper();
+            keeper.change(NO_CHECKPOINT);
+            keeper
+        }
+
+        fn restarted_keeper(&self) -> LeaseState {
             let reader = self.leases.reader();
             let extension = Duration::from_secs(1);
             let terms = Terms { extension, checkpoint_interval: Some(CHECKPOINT_INTERVAL) };
@@ -437,6 +462,19 @@ mod tests {
     }
 
     #[test]
+    fn first_renewal_after_a_restart_clears_a_checkpoint_that_only_others_may_have() {
+        let mut world = World::new();
+        world.lead(5);
+        let mut keeper = world.restarted_keeper();
+        let mut renewal = renew(&mut keeper);
+        assert!(renewal.try_recv().is_err());
+        assert!(matches!(world.node.requests.take(), Some(RaftRequest::ProposeAsLeader { .. })));
+        keeper.change(NO_CHECKPOINT);
+        assert_eq!(renewal.try_recv().unwrap(), Ok(10));
+        assert_eq!(renew(&mut keeper).try_recv().unwrap(), Ok(10));
+    }
+
+    #[test]
     fn a_renewal_waits_for_the_revoke_or_for_the_next_leader() {
         let mut world = World::new();
         world.lead(5);
@@ -478,6 +516,7 @@ mod tests {
 
         let mut keeper = restored_while_revoking();
         keeper.receive(ToLeaseKeeper::Promoted(5));
+        keeper.change(NO_CHECKPOINT);
         let mut late = renew(&mut keeper);
         assert!(late.try_recv().is_err(), "the revoke may still commit");
         keeper.revoked(LEASE);
@@ -490,6 +529,7 @@ mod tests {
 
         let mut keeper = restored_while_revoking();
         keeper.receive(ToLeaseKeeper::Promoted(7));
+        keeper.change(NO_CHECKPOINT);
         assert_eq!(renew(&mut keeper).try_recv().unwrap(), Ok(10));
     }
 
@@ -508,6 +548,7 @@ mod tests {
         keeper.receive(ToLeaseKeeper::Restored);
         keeper.receive(ToLeaseKeeper::Promoted(5));
         world.node.publishers.store.publish_loss(None);
+        keeper.change(NO_CHECKPOINT);
         assert_eq!(renew(&mut keeper).try_recv(), Ok(Ok(10)));
     }
 

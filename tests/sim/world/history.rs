@@ -89,6 +89,11 @@ impl World {
                 self.say(|| format!("lease {} is granted for {ttl} s", id.0));
                 self.checks.leases.granted(id.0, *ttl, self.now);
             }
+            Effect::Lease(Change::Checkpointed { id, remaining }) => {
+                self.say(|| {
+                    format!("lease {} has a checkpoint of {remaining} s in term {term}", id.0)
+                });
+            }
             Effect::Lease(Change::Revoked { id }) => {
                 // The IDs that members draw begin with their own.
                 let expired = request >> 48 != 0;
