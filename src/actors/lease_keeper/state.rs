@@ -141,8 +141,9 @@ impl LeaseState {
     /// leader. So it allows for both timeouts, unless every other voter has responded in its term.
     fn check_predecessor(&mut self) {
         let Some(deadline) = self.predecessor_deadline else { return };
-        let now = self.raft.clock().now();
         let is_undisputed = self.raft.state().raft.undisputed_term() == self.term;
+        // Read second, so that it is no earlier than the last voter's response.
+        let now = self.raft.clock().now();
         let until = if is_undisputed { now.min(deadline) } else { deadline };
         self.schedule.allow_predecessor_until(until);
         if until <= now {
