@@ -21,9 +21,18 @@ async fn cluster(failpoint: &str, action: &str) -> Vec<Member> {
 
 /// Three members, each with a [`switch`] for the failpoint.
 pub(super) async fn cluster_with(flags: &[&str], failpoint: &str, action: &str) -> Vec<Member> {
+    start_cluster(flags, |it| format!("{failpoint}=return({action} {})", switch(it).display()))
+        .await
+}
+
+/// Three members that are ready, each with its own value of `FAILPOINTS`.
+pub(super) async fn start_cluster(
+    flags: &[&str],
+    failpoints: impl Fn(&Member) -> String,
+) -> Vec<Member> {
     let mut all = members(3, flags);
     for member in &mut all {
-        member.start(&format!("{failpoint}=return({action} {})", switch(member).display()));
+        member.start(&failpoints(member));
     }
     for member in &all {
         member.ready().await;

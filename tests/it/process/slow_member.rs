@@ -1,8 +1,10 @@
 //! A member whose disk stalls is slow, and costs its clients nothing else.
 
-use super::daemon::{Member, grpc_proxy, members, roles};
+use super::daemon::{Member, grpc_proxy, roles};
 use super::lease::renew;
-use super::lifecycle::{cluster_with, enters, from_go, health, serializable_txn, switch};
+use super::lifecycle::{
+    cluster_with, enters, from_go, health, serializable_txn, start_cluster, switch,
+};
 use super::lock::{has, holds, lock, revoke};
 use super::watch::{read, watch};
 use rusd::pb::etcdserverpb as rpc;
@@ -30,16 +32,11 @@ fn second_switch(member: &Member) -> PathBuf {
 
 /// As [`cluster`], with another failpoint that holds while a member's [`second_switch`] exists.
 async fn cluster_with_also(failpoint: &str, action: &str) -> Vec<Member> {
-    let mut all = members(3, &[]);
-    for member in &mut all {
+    let failpoints = |member: &Member| {
         let stall = format!("wal-sync=return(hang {})", switch(member).display());
-        let second = second_switch(member);
-        member.start(&format!("{stall};{failpoint}=return({action} {})", second.display()));
-    }
-    for member in &all {
-        member.ready().await;
-    }
-    all
+        format!("{stall};{failpoint}=return({action} {})", second_switch(member).display())
+    };
+    start_cluster(&[], failpoints).await
 }
 
 fn hang(member: &Member) {
