@@ -67,15 +67,8 @@ pub fn import(path: &Path, file: &File, trust: Trust, engine: &Engine) -> Result
     let (mut pending, mut pending_bytes) = (Vec::new(), 0);
     let (revision, (index, term)) = (newest_revision(&db)?, position(file)?);
     for (name, bucket) in BUCKETS.into_iter().filter(|(_, bucket)| *bucket != Bucket::Key) {
-        let Some(found) = db.bucket(name.as_bytes())? else { continue };
-        for item in db.walk(&found, Direction::Forward) {
-            let Item::Row(key, value) = item? else {
-                return Err(ImportError::NotEtcd(format!("bucket {name} holds a bucket")));
-            };
-            // The engine writes these itself, with each batch.
-            if bucket == Bucket::Meta && [CONSISTENT_INDEX, TERM].contains(&&key[..]) {
-                continue;
-            }
+        for row in state_rows(&db, name, bucket)? {
+            let (key, value) = row?;
             pending_bytes += key.len() + value.len();
             pending.push((bucket, key, Some(value)));
             if pending_bytes >= BATCH_BYTES {
@@ -96,6 +89,25 @@ pub fn import(path: &Path, file: &File, trust: Trust, engine: &Engine) -> Result
         tracing::info!(bytes, "consistent-index" = index, ?took, "imported etcd's database");
     }
     Ok(())
+}
+
+/// Whether the engine writes this row itself, with each batch.
+pub(crate) fn is_position_row(bucket: Bucket, key: &[u8]) -> bool {
+    bucket == Bucket::Meta && [CONSISTENT_INDEX, TERM].contains(&key)
+}
+
+/// The rows of a bucket that the engine keeps a copy of, in key order; none if it is missing.
+pub(crate) fn state_rows<'a>(
+    db: &'a Db<&File>,
+    name: &'a str,
+    bucket: Bucket,
+) -> Result<impl Iterator<Item = Result<(Bytes, Bytes), ImportError>> + 'a, ImportError> {
+    let items = db.bucket(name.as_bytes())?.map(|found| db.walk(&found, Direction::Forward));
+    Ok(items.into_iter().flatten().filter_map(move |item| match item {
+        Ok(Item::Row(key, value)) => (!is_position_row(bucket, &key)).then_some(Ok((key, value))),
+        Ok(_) => Some(Err(ImportError::NotEtcd(format!("bucket {name} holds a bucket")))),
+        Err(error) => Some(Err(error.into())),
+    }))
 }
 
 /// Reads every page of a file that is about to be imported.
@@ -133,7 +145,7 @@ pub fn check(file: &File) -> Result<u64, ImportError> {
 
 /// That of a file's highest revision key; 0 without any, as in a backup without the store
 /// (`etcdctl backup`).
-fn newest_revision<S: bbolt::Source>(db: &Db<S>) -> Result<i64, ImportError> {
+pub(crate) fn newest_revision<S: bbolt::Source>(db: &Db<S>) -> Result<i64, ImportError> {
     let Some(keys) = db.bucket(b"key")? else { return Ok(0) };
     let Some(last) = db.last_key(&keys)? else { return Ok(0) };
     let main = last.first_chunk().map(|main| i64::from_be_bytes(*main));

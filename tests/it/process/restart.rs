@@ -1,4 +1,5 @@
-//! A restart reads the saved key index instead of every revision, however the member stopped.
+//! A restart keeps the engine, and reads the saved key index instead of every revision, however the
+//! member stopped.
 
 use super::daemon::{Member, single};
 use rusd::pb::etcdserverpb as rpc;
@@ -66,4 +67,25 @@ async fn restart_uses_the_saved_index_after_a_quiet_kill_a_stop_and_a_compaction
     checkpointed(&member).await;
     member.kill();
     starts_from_the_index(&mut member, KEYS - 3).await;
+}
+
+/// A rebuild takes eight times as many fsyncs as etcd's start.
+#[tokio::test]
+async fn restart_keeps_the_engine_of_a_small_store() {
+    let mut member = single("").await;
+    // A rebuild empties the directory.
+    let witness = member.data_dir().join("member/fjall/witness");
+    std::fs::write(&witness, "").unwrap();
+    for (keys, is_killed) in [(1, true), (2, false), (3, true)] {
+        member.put_all([(keys.to_string(), Vec::new())].into_iter()).await;
+        checkpointed(&member).await;
+        if is_killed {
+            member.kill();
+        } else {
+            member.stop().await;
+        }
+        member.run("").await;
+        assert_eq!(count(&member).await, keys);
+        assert!(witness.exists(), "start {keys} rebuilt the engine");
+    }
 }

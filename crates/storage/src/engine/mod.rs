@@ -396,6 +396,12 @@ impl Engine {
         *needs > *last || self.shared.now.read().position.revision > newest
     }
 
+    /// Whether it has a revision that this last level would not cover.
+    pub(crate) fn has_revisions_after(&self, last_level: &LastLevel) -> Result<bool, BackendError> {
+        let after = [&last_level.last()[..], &[0]].concat();
+        Ok(self.view()?.rows_from(Bucket::Key, &after).next().transpose()?.is_some())
+    }
+
     /// The file has a new state, durably: that of the newest [`Engine::view_for_last_level`], or
     /// one that goes with what is here in any case. The tables give up what it covers.
     pub fn set_last_level(&self, last_level: LastLevel) -> Result<(), BackendError> {

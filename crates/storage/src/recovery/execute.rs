@@ -1,5 +1,6 @@
 //! Carries out a [`Plan`].
 
+use super::advance::advance;
 use super::facts::{EngineFacts, Facts};
 use super::plan::{EnginePlan, Plan, plan_engine};
 use crate::checkpoint::{Checkpoint, Way};
@@ -82,6 +83,12 @@ fn recover_engine(dir: &mut DataDir, facts: &Facts, plan: &Plan) -> Result<Engin
     let found = EngineFacts { is_new: kind != OpenKind::Existing, ..found };
     let engine_plan = plan_engine(&found, &facts.log, plan.required_index);
     tracing::info!(plan = ?engine_plan, reason = engine_plan.reason(), "recovering the engine");
+    if let (EnginePlan::BehindDatabase, Some(file)) = (engine_plan, dir.database()) {
+        match advance(&engine, &path, file) {
+            Ok(()) => return Ok(engine),
+            Err(reason) => tracing::info!(%reason, "the engine cannot be advanced: rebuilding it"),
+        }
+    }
     match engine_plan {
         EnginePlan::Keep | EnginePlan::Fill => {}
         EnginePlan::KeepWithoutDatabase => dir.forget_database(),

@@ -4,6 +4,7 @@
 //! 2. `plan.rs` decides, as a pure function of those facts. `rusd check` reports the same plan.
 //! 3. `execute.rs` carries the plan out.
 
+mod advance;
 pub mod execute;
 pub(crate) mod facts;
 pub(crate) mod plan;

@@ -212,7 +212,7 @@ fn choose_store(
     Err(Refusal::Other(refusal))
 }
 
-/// What happens to the engine. All but the first three rebuild it from the database file, if there
+/// What happens to the engine. All but the first four rebuild it from the database file, if there
 /// is one; the WAL has the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EnginePlan {
@@ -220,6 +220,7 @@ pub enum EnginePlan {
     KeepWithoutDatabase,
     Fill,
     /// The usual case after a clean stop: the newest rows reached the file, but not the tables.
+    /// They are read from there (`advance.rs`).
     BehindDatabase,
     MisfitsDatabase,
     OtherDatabase,
@@ -257,6 +258,7 @@ pub fn plan_engine(engine: &EngineFacts, log: &LogSummary, required_index: u64) 
         None => EnginePlan::KeepWithoutDatabase,
         // Whoever changed the file meant it.
         Some(_) if !engine.knows_database => EnginePlan::OtherDatabase,
+        Some(file) if file > engine.index && engine.misfits_database => EnginePlan::MisfitsDatabase,
         Some(file) if file > engine.index => EnginePlan::BehindDatabase,
         Some(file) if file < engine.index && !is_in_wal => EnginePlan::AheadOfWal,
         // The WAL does not continue the file, but it continues the engine.

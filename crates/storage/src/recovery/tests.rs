@@ -107,7 +107,7 @@ fn plan_chooses_the_store_or_refuses() {
 #[test]
 fn plan_engine_keeps_only_an_engine_that_fits() {
     use EnginePlan::*;
-    let table: [(Option<u64>, Edit<EngineFacts>, EnginePlan); 13] = [
+    let table: [(Option<u64>, Edit<EngineFacts>, EnginePlan); 14] = [
         (Some(20), |_| {}, Keep),
         (Some(20), |e| e.is_new = true, Fill),
         (Some(20), |e| e.knows_database = false, OtherDatabase),
@@ -116,6 +116,7 @@ fn plan_engine_keeps_only_an_engine_that_fits() {
         (Some(20), |e| e.index = 41, AheadOfWal),
         (Some(41), |e| e.index = 41, Keep),
         (Some(26), |_| {}, BehindDatabase),
+        (Some(26), |e| e.misfits_database = true, MisfitsDatabase),
         (Some(9), |e| e.is_self_contained = true, KeepWithoutDatabase),
         (Some(9), |e| (e.index, e.is_self_contained) = (9, true), MisfitsDatabase),
         (None, |_| {}, DatabaseGone),
