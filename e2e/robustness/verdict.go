@@ -81,7 +81,7 @@ func (o outcome) lateLeasesUnknownTo(other outcome) (count float64) {
 }
 
 // isComparable reports whether rusd is meant to match etcd in a figure. It is not where etcd stays available by giving
-// wrong results.
+// wrong results, or where the fault does not reach etcd.
 func isComparable(f figure, s faults.Scenario) bool {
 	switch {
 	case s.Has(faults.DeletesFiles):
@@ -93,6 +93,10 @@ func isComparable(f figure, s faults.Scenario) bool {
 	case s.Has(faults.Sidelining) && s.Has(faults.Isolating):
 		// A member that is gone and sees no quorum gives its snapshot, to rescue the cluster. An etcd gives none.
 		return f.metric != check.StaleBackups
+	case s.Has(faults.FailsLookups) && s.Has(faults.FailsFsyncs):
+		// An etcd that DNS has cut off gets no entry to sync, so it stays up and calls wait there. rusd stays connected,
+		// and exits like the others, so calls fail at once. The length of the outage is still compared.
+		return f.metric != check.FailedCalls
 	}
 	return true
 }

@@ -18,7 +18,7 @@ var Kinds = []*Kind{
 	timed("slow-fsync", "fsync", 4, graded, slowFsync),
 	timed("hang-fsync", "fsync", 2, 0, hangFsync),
 	timed("hang-fsync-twice", "fsync", 1, once, hangFsyncTwice),
-	timed("fail-fsync", "fsync", 1, mayExit|MayLoseStore, failFsync),
+	timed("fail-fsync", "fsync", 1, mayExit|MayLoseStore|FailsFsyncs, failFsync),
 	timed("full-disk", "free space", 2, mayExit|Sidelining, fullDisk),
 	timed("restart-on-full-disk", "free space", 1, mayExit|Sidelining, restartOnFullDisk),
 	timed("slow-wal", "process", 0, RusdOnly, failpoints(slowWAL...)),
@@ -38,7 +38,7 @@ var Kinds = []*Kind{
 	timed("delay", "links", 1, needsPeers|graded|clusterWide|DelaysLinks, delayUnevenly),
 	timed("partition", "links", 1, needsPeers|Isolating|clusterWide, partition),
 	timed("flaky", "links", 1, needsPeers|Isolating, flakyLinks),
-	timed("fail-dns", "name servers", 1, needsPeers|Isolating|clusterWide, failDNS),
+	timed("fail-dns", "name servers", 1, needsPeers|Isolating|clusterWide|FailsLookups, failDNS),
 	timed("silent-dns", "name servers", 1, needsPeers|Isolating|clusterWide, silentDNS),
 	timed("pause", "process", 1, Isolating, pause),
 	timed("absence", "process", 1, 0, absence),
@@ -92,6 +92,8 @@ const (
 	// Isolating marks a fault that may keep a running member from learning whether the others have a quorum.
 	Isolating
 	DelaysLinks
+	FailsFsyncs
+	FailsLookups
 	// Sidelining marks a fault after which rusd stays up with a stale store, where etcd exits.
 	Sidelining
 	EnablesAuth
