@@ -58,6 +58,7 @@ func TestVerdict(t *testing.T) {
 		{"sessions lost on slow links, as on etcd", "slow-links m2", passes, []run{{onlyLocks, &onlyLocks}}},
 		{"sessions lost in an outage, as on etcd", "", passes, []run{{outage, &outage}}},
 		{"lock keys where etcd leaves none", "", repeats, []run{with("json", check.OrphanedLockKeys, 0, 1)}},
+		{"many late leases that rusd did not grant", "", passes, []run{{*leases("O-------"), leases("OLLLLLLL")}}},
 		{"late leases that etcd did not grant", "", passes, []run{{*leases("OLLLLO"), leases("O----O")}}},
 		{"late leases that etcd ended on time", "", repeats, []run{{*leases("LLL---"), leases("OOOLLL")}}},
 		{"worse, then not", "", passes, []run{manyFailed, manyFailed, even}},

@@ -62,7 +62,8 @@ func (r run) limit(f figure, s faults.Scenario) float64 {
 		margin = float64(max(1, s.Load().Callers)) / s.Load().Pause.Seconds()
 	case check.LateLeases:
 		// Only leases that both clusters have granted are compared. Otherwise one that refuses them would look better.
-		etcd -= r.etcd.lateLeasesUnknownTo(r.rusd)
+		// Kinds of client that abandon no leases have none to take off.
+		etcd = max(0, etcd-r.etcd.lateLeasesUnknownTo(r.rusd))
 		margin = float64(electionJitter/clients.LeaseInterval) + r.rusd.lateLeasesUnknownTo(*r.etcd)
 	case check.StaleBackups, check.FailedBackups:
 		margin = float64(electionJitter / clients.BackupInterval)
