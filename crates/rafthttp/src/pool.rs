@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::timeout;
 
 use super::client::{ANSWER_BYTES_MAX, Connection, read_all, request, timed_out};
@@ -23,16 +23,21 @@ use rusd_transport::tls::Connector;
 /// Questions that one address is asked at once, each on a connection of its own; others wait. A
 /// thousand clients that renew their leases here must not dial the leader a thousand times.
 const AT_ONCE_MAX: usize = 64;
+/// Dials to one address that go on if their caller leaves. Further ones end with their caller.
+const DETACHED_DIALS_MAX: usize = 64;
 /// An unused connection is closed after this long, at the next question to its address.
 const IDLE_TIME: Duration = Duration::from_secs(30);
 
 struct Address {
     turns: Semaphore,
     dialer: PeerDialer,
+    detached_dials: Arc<Semaphore>,
     /// Whether the last request to it got a response.
     has_responded: AtomicBool,
     /// The one used last at the end.
     idle: Mutex<Vec<(Instant, Connection)>>,
+    /// Wakes a caller that is dialing when a connection becomes idle.
+    became_idle: Notify,
 }
 
 /// Clones share the connections.
@@ -56,9 +61,14 @@ impl Pool {
         }
         // Members come and go, and nobody asks the old ones again.
         addresses.retain(|_, address| Arc::strong_count(address) > 1 || address.sweep());
-        let (turns, idle) = (Semaphore::new(AT_ONCE_MAX), Mutex::default());
-        let address =
-            Address { turns, dialer: PeerDialer::default(), has_responded: false.into(), idle };
+        let address = Address {
+            turns: Semaphore::new(AT_ONCE_MAX),
+            dialer: PeerDialer::default(),
+            detached_dials: Arc::new(Semaphore::new(DETACHED_DIALS_MAX)),
+            has_responded: false.into(),
+            idle: Mutex::default(),
+            became_idle: Notify::new(),
+        };
         Arc::clone(addresses.entry(url).or_insert(Arc::new(address)))
     }
 
@@ -109,7 +119,7 @@ impl Pool {
 
     async fn exchange(
         &self,
-        address: &Address,
+        address: &Arc<Address>,
         url: &Url,
         question: impl Fn() -> io::Result<Request<Full<Bytes>>>,
         wait: Duration,
@@ -130,7 +140,9 @@ impl Pool {
         let (answer, connection) = match kept {
             Some(kept) => kept,
             None => {
-                let mut connection = address.dialer.dial(&self.connector, url, wait).await?;
+                let (peer, connector, url) = (address.clone(), self.connector.clone(), url.clone());
+                let dial = async move { peer.dialer.dial(&connector, &url, wait).await };
+                let mut connection = address.connect(dial).await?;
                 (ask(&mut connection, question()?, wait).await?, connection)
             }
         };
@@ -145,6 +157,39 @@ impl Pool {
 }
 
 impl Address {
+    /// Returns the connection that `dial` makes, or one that becomes idle before. A dial that is no
+    /// longer awaited goes on, and its connection is kept, as in Go's `http.Transport`. A dial
+    /// takes several round trips: callers with a deadline of one or two would never finish any.
+    async fn connect(
+        self: &Arc<Self>,
+        dial: impl Future<Output = io::Result<Connection>> + Send + 'static,
+    ) -> io::Result<Connection> {
+        let dialed = async {
+            let Ok(permit) = self.detached_dials.clone().try_acquire_owned() else {
+                return dial.await;
+            };
+            let ((sender, receiver), address) = (oneshot::channel(), self.clone());
+            tokio::spawn(async move {
+                if let Err(Ok(connection)) = sender.send(dial.await) {
+                    address.keep(connection);
+                }
+                drop(permit);
+            });
+            receiver.await.map_err(io::Error::other)?
+        };
+        let mut dialed = std::pin::pin!(dialed);
+        loop {
+            tokio::select! {
+                biased;
+                result = &mut dialed => return result,
+                () = self.became_idle.notified() => {}
+            }
+            if let Some(connection) = self.take() {
+                return Ok(connection);
+            }
+        }
+    }
+
     fn take(&self) -> Option<Connection> {
         let mut idle = self.idle.lock();
         while let Some((_, connection)) = idle.pop() {
@@ -158,6 +203,7 @@ impl Address {
     fn keep(&self, connection: Connection) {
         self.sweep();
         self.idle.lock().push((Instant::now(), connection));
+        self.became_idle.notify_one();
     }
 
     /// Closes connections that were not used for long. Whether there are others.
@@ -185,6 +231,7 @@ async fn ask(
 mod tests {
     use super::*;
     use crate::tests::{plain, tcp};
+    use futures_util::FutureExt as _;
 
     #[test]
     fn addresses_that_nobody_asks_any_more_are_forgotten() {
@@ -194,6 +241,41 @@ mod tests {
             pool.address(&tcp(([127, 0, 0, 1], port).into()));
         }
         assert_eq!(pool.addresses.lock().len(), 2, "the one in use and the last");
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_callers_dial_serves_the_next_caller() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = tcp(listener.local_addr().unwrap());
+        let address = Pool::new(plain()).address(&url);
+        let (release, released) = oneshot::channel();
+        let slow_dial = async move {
+            released.await.unwrap();
+            PeerDialer::default().dial(&plain(), &url, Duration::from_secs(30)).await
+        };
+        assert!(address.connect(slow_dial).now_or_never().is_none());
+
+        let mut next = Box::pin(address.connect(std::future::pending()));
+        assert!(next.as_mut().now_or_never().is_none());
+        release.send(()).expect("the first dial goes on");
+        timeout(Duration::from_secs(30), next).await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn dials_beyond_the_bound_end_with_their_callers() {
+        let address = Pool::new(plain()).address(&tcp(([127, 0, 0, 1], 1).into()));
+        let running = Arc::new(());
+        for _ in 0..2 * DETACHED_DIALS_MAX {
+            let running = running.clone();
+            let dial = async move {
+                let _running = running;
+                std::future::pending().await
+            };
+            assert!(address.connect(dial).now_or_never().is_none());
+        }
+        assert_eq!(Arc::strong_count(&running) - 1, DETACHED_DIALS_MAX);
+        let refused = address.connect(async { Err(io::ErrorKind::ConnectionRefused.into()) }).await;
+        assert_eq!(refused.err().unwrap().kind(), io::ErrorKind::ConnectionRefused);
     }
 
     #[tokio::test]
