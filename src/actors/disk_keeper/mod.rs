@@ -3,12 +3,14 @@
 //! deleted under the member. It has a thread of its own, since a disk may keep it waiting.
 //!
 //! Space runs out in two steps. While it is low, the member gives up its surplus, which is what an
-//! etcd would not keep (`surplus.rs`). Only then does the disk count as full.
+//! etcd would not keep (`surplus.rs`). Only then does the disk count as full, and the member
+//! serves until it needs the space (`shortage.rs`).
 //!
 //! DEVIATION: etcd exits when its disk is full.
 
 mod handle;
 pub(crate) mod messages;
+mod shortage;
 pub(crate) mod state;
 mod surplus;
 
@@ -19,12 +21,13 @@ pub(crate) use handle::DiskHandle;
 pub(crate) use surplus::MemberFiles;
 
 use self::messages::ToDiskKeeper;
+use self::shortage::{Conditions, Shortage};
 use self::state::ClusterDisks;
 use crate::actors::node_state::{PublishedDisk, Publisher};
 use crate::actors::rt::{Handles, Life, Restartable};
 use crate::actors::shutdown::{ShutdownHandle, ShutdownReason};
 use rusd_base::clock::Clock;
-use rusd_base::pinned_path;
+use rusd_base::{failpoint, pinned_path};
 use rusd_cluster::space::DiskState;
 use rusd_obs::metrics::metrics;
 use rusd_rafthttp::Transport;
@@ -43,12 +46,6 @@ const SEGMENT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a snapshot that did not fit keeps the disk counted as full. After that the leader may
 /// try again, since its store may have shrunk.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(60);
-/// How long a disk without its reserve does not count as full: an etcd outlasts such a moment, and
-/// surplus takes time to delete. The WAL's preallocated space takes the writes meanwhile.
-const GRACE_TIME: Duration = Duration::from_secs(2);
-/// The WAL that may be written in that time, unless surplus is being deleted. The rest is kept for
-/// the deletions and elections of a member that stays full.
-const GRACE_BYTES: u64 = 1024 * 1024;
 
 /// What DiskKeeper works with.
 #[derive(Clone)]
@@ -71,8 +68,9 @@ pub struct DiskKeeper {
     /// Bytes of a leader's snapshot that did not fit, and when.
     rejected_snapshot: Option<(u64, Instant)>,
     surplus: Option<Surplus>,
-    /// Since when the disk has had less than its reserve, and the WAL's unused bytes then.
-    short_since: Option<(Instant, u64)>,
+    shortage: Option<Shortage>,
+    /// Whether the log and the metric say that the disk is full. The member may still serve.
+    reports_full: bool,
     /// False while a member that has started on a full disk waits for space.
     has_had_space: bool,
 }
@@ -84,7 +82,8 @@ impl DiskKeeper {
             disks: ClusterDisks::new(deps.shared.clone(), deps.clock.now()),
             rejected_snapshot: None,
             surplus: None,
-            short_since: None,
+            shortage: None,
+            reports_full: false,
             has_had_space: false,
             deps,
         }
@@ -122,10 +121,12 @@ impl DiskKeeper {
         let (now, was_full) = (self.deps.clock.now(), self.deps.shared.is_disk_full());
         let own = self.measure(now, was_full);
         let is_full = own != DiskState::HasSpace;
-        metrics().disk_full.set(is_full.into());
-        if is_full && !was_full {
+        let reports_full = is_full || self.shortage.is_some_and(|it| it.is_lasting(now));
+        let reported_full = std::mem::replace(&mut self.reports_full, reports_full);
+        metrics().disk_full.set(reports_full.into());
+        if reports_full && !reported_full {
             tracing::error!(dir = %self.deps.dir.display(), "no space left on device");
-        } else if was_full && !is_full {
+        } else if reported_full && !reports_full {
             tracing::warn!("the disk has room again");
         }
         if self.disks.measured(own, now) {
@@ -147,17 +148,18 @@ impl DiskKeeper {
             return DiskState::Exhausted;
         }
         if wal_has_space && space::has_room(&self.deps.dir, snapshot_bytes, margins) {
-            (self.rejected_snapshot, self.short_since) = (None, None);
+            (self.rejected_snapshot, self.shortage) = (None, None);
             self.has_had_space = true;
             return DiskState::HasSpace;
         }
         let wal_bytes = self.deps.spare.reserved_bytes();
-        let (since, wal_bytes_then) = *self.short_since.get_or_insert((now, wal_bytes));
-        let may_be_brief = self.has_had_space
-            && self.rejected_snapshot.is_none()
-            && wal_bytes_then.saturating_sub(wal_bytes) < GRACE_BYTES;
-        let has_grace = !was_full && now - since < GRACE_TIME && (is_freeing || may_be_brief);
-        if has_grace { DiskState::HasSpace } else { DiskState::Full }
+        let shortage = *self.shortage.get_or_insert(Shortage { since: now, wal_bytes });
+        // The failpoint stands for a disk that is full under load, so that tests need not write.
+        let is_simulated = shortage.is_lasting(now) && failpoint::io(failpoint::DISK_ROOM).is_err();
+        let needs_space = !self.has_had_space || self.rejected_snapshot.is_some() || is_simulated;
+        let conditions = Conditions { wal_bytes, is_freeing, needs_space };
+        let is_tolerated = !was_full && shortage.is_tolerated(now, conditions);
+        if is_tolerated { DiskState::HasSpace } else { DiskState::Full }
     }
 
     fn publish(&mut self, now: Instant) {

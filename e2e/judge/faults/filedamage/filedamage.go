@@ -173,6 +173,7 @@ func run(f *harness.Flags) {
 		}
 	}
 	cases.Run("disk: full, WAL and store", func() { fullDisk(f.Rusd, false, false, *ready) })
+	cases.Run("disk: full, with few writes", func() { fullDiskWithFewWrites(f.Rusd, *ready) })
 	cases.Run("disk: full, by others", func() { fullDisk(f.Rusd, false, true, *ready) })
 	cases.Run("disk: full, the store's only", func() { fullDisk(f.Rusd, true, false, *ready) })
 	cases.End()

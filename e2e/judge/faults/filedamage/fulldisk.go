@@ -91,3 +91,56 @@ func fullDisk(bin string, apart, sudden bool, ready time.Duration) {
 	}
 	step.Must(n.Healthy(2 * time.Second))
 }
+
+// fullDiskWithFewWrites checks that a member reports a full disk, and serves for 1 MiB of writes although checkpoints fail.
+func fullDiskWithFewWrites(bin string, ready time.Duration) {
+	n := harness.Cluster(harness.Opts{Bins: []string{bin}})[0]
+	defer n.End()
+	step.Must(os.MkdirAll(n.Dir, 0o700))
+	if err := mountSmall(n.Dir, "size=300m", false); errors.Is(err, os.ErrPermission) {
+		fmt.Println("left out: this user may not mount a file system")
+		return
+	} else if err != nil {
+		step.Failf("mount: %w", err)
+	}
+	defer func() { n.Kill(); unmountSmall(n.Dir) }()
+	step.Must(n.Serve(ready))
+	// It ends with an error, when nothing is left.
+	harness.RunTool("dd", "if=/dev/zero", "of="+n.Dir+"/other", "bs=64k")
+	const valueBytes = 64 << 10
+	put := func(key int) error {
+		_, err := n.Put(fmt.Sprint(key), make([]byte, valueBytes))
+		return err
+	}
+	await := func(metric string) {
+		step.Must(harness.Eventually(ready, func() error {
+			if value, _ := n.Metric(metric); value == 0 {
+				return fmt.Errorf("%s is 0", metric)
+			}
+			return nil
+		}))
+	}
+	step.Must(put(0))
+	await("rusd_checkpoint_failures_total")
+	await("rusd_disk_full")
+	acknowledged := 1
+	for ; acknowledged < 64; acknowledged++ {
+		time.Sleep(50 * time.Millisecond)
+		if err := put(acknowledged); err != nil && strings.Contains(err.Error(), "database space exceeded") {
+			break
+		} else if err != nil {
+			step.Failf("a put on a full disk: %w", err)
+		}
+	}
+	if written := acknowledged * valueBytes; written < 900<<10 || written > 2<<20 {
+		step.Failf("it took %d bytes, and not about 1 MiB; its log ends:\n%s", written, n.LogTail(8))
+	}
+	// Only the WAL has these writes.
+	n.Kill()
+	step.Must(os.Remove(n.Dir + "/other"))
+	step.Must(n.Serve(ready))
+	all := &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true}
+	if count := step.Get(harness.Ask[*pb.RangeResponse](n, all)).Count; count < int64(acknowledged) {
+		step.Failf("%d of %d acknowledged writes are left", count, acknowledged)
+	}
+}
