@@ -12,6 +12,7 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"rusd/e2e/harness"
@@ -34,6 +35,8 @@ type Env struct {
 
 	// groups has a *sync.Mutex for each group of each member, so that a fault that overruns delays the next of its group.
 	groups sync.Map
+	// hasPutOnFullDisk limits a scenario to one large put of fullDisk.
+	hasPutOnFullDisk atomic.Bool
 }
 
 // Act carries out an action.

@@ -3,6 +3,8 @@ package faults
 import (
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"rusd/e2e/robustness/testbed"
 )
 
@@ -27,11 +29,16 @@ func hangFsyncTwice(f *injection) {
 	hangFsync(f)
 }
 
-// fullDisk has another program take all free space, and whatever the member frees later.
+// fullDisk has another program take all free space, and whatever the member frees later. In half of the cases
+// one large put follows: rusd would otherwise outlast the light load in its WAL.
 func fullDisk(f *injection) {
-	const refillInterval = 500 * time.Millisecond
-	for full := true; full; full = f.sleep(refillInterval) {
-		f.target.Host.FillDisk(0)
+	const refillInterval, largePutBytes = 500 * time.Millisecond, 1100 << 10
+	wantsPut := f.random.Intn(2) == 0
+	for f.target.Host.FillDisk(0); f.sleep(refillInterval); f.target.Host.FillDisk(0) {
+		if wantsPut && !f.hasPutOnFullDisk.Swap(true) {
+			// It may well fail.
+			go f.target.Call(f.ctx, &pb.PutRequest{Key: []byte("bulk/full"), Value: make([]byte, largePutBytes)})
+		}
 	}
 	f.target.Host.FreeDisk()
 }
