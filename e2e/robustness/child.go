@@ -69,6 +69,8 @@ func (r *runner) playAsChild(dir string) {
 	// The text has them already, unless shrinking has removed them.
 	r.Overrides = ""
 	c := &cluster.Cluster{Programs: r.programs(), Reference: filepath.Base(dir) == cluster.Etcd, Dir: dir, Patience: r.patience}
+	// After a crash rusd's voters campaign in the order of their IDs, and etcd's by chance. So each run gets other IDs.
+	c.Token = filepath.Base(filepath.Dir(dir))
 	p := &player{Env: &faults.Env{Cluster: c, WithoutSelfJoin: !r.selfJoin}}
 	p.scenario = step.Get(r.Syntax.Parse(string(step.Get(os.ReadFile(filepath.Join(dir, scenarioFile))))))
 	count := func(file string) int { return len(step.Get(filepath.Glob(filepath.Join(dir, "..", "*", file)))) }

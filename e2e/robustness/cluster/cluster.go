@@ -41,6 +41,8 @@ type Cluster struct {
 	Reference bool
 	// Dir holds the logs and the mount points.
 	Dir string
+	// Token is the value of --initial-cluster-token, from which the member IDs follow.
+	Token string
 	// Patience bounds the wait for each condition that must eventually hold.
 	Patience time.Duration
 
@@ -132,7 +134,7 @@ func (c *Cluster) configure(process *Member, index int, server string) {
 	args := []string{
 		"--name=" + m.Name, "--advertise-client-urls=" + m.ClientURL(), "--initial-advertise-peer-urls=" + m.Peer,
 		"--data-dir=" + process.Dir, "--listen-client-urls=" + process.ClientURL(), "--listen-peer-urls=" + process.peerListener,
-		"--initial-cluster=" + c.InitialCluster(), "--initial-cluster-state=" + state,
+		"--initial-cluster=" + c.InitialCluster(), "--initial-cluster-state=" + state, "--initial-cluster-token=" + c.Token,
 		fmt.Sprint("--election-timeout=", c.Model.ElectionTimeout.Milliseconds()),
 		fmt.Sprint("--heartbeat-interval=", min(100, c.Model.ElectionTimeout.Milliseconds()/10)),
 		fmt.Sprint("--strict-reconfig-check=", c.Model.StrictReconfig),
