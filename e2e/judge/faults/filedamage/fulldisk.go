@@ -28,11 +28,8 @@ func fullDisk(bin string, apart, sudden bool, ready time.Duration) {
 		step.Must(os.MkdirAll(wal, 0o700))
 		n.Args = append(n.Args, "--wal-dir", wal)
 	}
-	if err := mountSmall(n.Dir, size, false); errors.Is(err, os.ErrPermission) {
-		fmt.Println("left out: this user may not mount a file system")
+	if !mountIfPermitted(n.Dir, size) {
 		return
-	} else if err != nil {
-		step.Failf("mount: %w", err)
 	}
 	defer func() { n.Kill(); unmountSmall(n.Dir) }()
 	step.Must(n.Serve(ready))
@@ -97,11 +94,8 @@ func fullDiskWithFewWrites(bin string, ready time.Duration) {
 	n := harness.Cluster(harness.Opts{Bins: []string{bin}})[0]
 	defer n.End()
 	step.Must(os.MkdirAll(n.Dir, 0o700))
-	if err := mountSmall(n.Dir, "size=300m", false); errors.Is(err, os.ErrPermission) {
-		fmt.Println("left out: this user may not mount a file system")
+	if !mountIfPermitted(n.Dir, "size=300m") {
 		return
-	} else if err != nil {
-		step.Failf("mount: %w", err)
 	}
 	defer func() { n.Kill(); unmountSmall(n.Dir) }()
 	step.Must(n.Serve(ready))
@@ -143,4 +137,15 @@ func fullDiskWithFewWrites(bin string, ready time.Duration) {
 	if count := step.Get(harness.Ask[*pb.RangeResponse](n, all)).Count; count < int64(acknowledged) {
 		step.Failf("%d of %d acknowledged writes are left", count, acknowledged)
 	}
+}
+
+// mountIfPermitted mounts a small file system, or says that the case is left out.
+func mountIfPermitted(dir, size string) bool {
+	err := mountSmall(dir, size, false)
+	if errors.Is(err, os.ErrPermission) {
+		fmt.Println("left out: this user may not mount a file system")
+		return false
+	}
+	step.Mustf(err, "mount")
+	return true
 }
