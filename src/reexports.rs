@@ -43,10 +43,10 @@ pub mod obs {
 }
 
 pub mod raft {
-    pub use rusd_raft::deprecated::paths::{driver, node, ready, ready as turn};
+    pub use rusd_raft::deprecated::paths::{driver, log, node, ready, ready as turn};
     pub use rusd_raft::{
-        bootstrap, leader_only, log, reads, snapshot_transfers, snapshot_transfers as sending,
-        validate, validate as admit,
+        bootstrap, leader_only, reads, snapshot_transfers, snapshot_transfers as sending, validate,
+        validate as admit,
     };
 }
 

@@ -12,7 +12,9 @@ use crate::actors::lease_keeper::{LeaseHandle, LeaseKeeper, LeaseState, Terms, T
 use crate::actors::mailbox::Mailbox;
 use crate::actors::raft::queue::RequestReceiver;
 use crate::actors::raft::{RaftActor, RaftFiles, RaftLinks, RaftTiming, RetentionConfig, ToRaft};
-use crate::actors::store::{Pace, SnapshotParts, StoreActor, StoreHandle, StoreLinks, ToStore};
+use crate::actors::store::{
+    SnapshotParts, StoreActor, StoreConfig, StoreHandle, StoreLinks, ToStore,
+};
 use crate::actors::watch_hub::{WatchHub, WatchState};
 use actix::Recipient;
 use rusd_base::backpressure::WatchPool;
@@ -61,7 +63,7 @@ impl RaftActor {
         let timing = RaftTiming { tick_interval, election_timeout: tick_interval * election_ticks };
         let links = RaftLinks {
             requests: parts.outlet,
-            own: parts.shared.raft_with(parts.clock, timing),
+            handle: parts.shared.raft_with(parts.clock, timing),
             state: parts.shared.writer(),
             store: StoreHandle::new(parts.store),
             leases: LeaseHandle::new(parts.lease_keeper),
@@ -90,10 +92,10 @@ impl StoreActor {
         state: ReplicatedState,
         shared: Arc<Published>,
         provider: Arc<Provider>,
-        pace: Pace,
+        config: StoreConfig,
         snapshots: SnapshotParts,
     ) -> StoreActor {
-        let clock = pace.clock.clone();
+        let clock = config.clock.clone();
         let links = StoreLinks {
             state: shared.writer(),
             raft: shared.raft_with(clock.clone(), RaftTiming::DEFAULT),
@@ -101,7 +103,7 @@ impl StoreActor {
             leases: LeaseHandle::new(Mailbox::new(drop)),
             tokens: Mailbox::new(move |change| provider.change(change, clock.now())),
         };
-        StoreActor::recovered(state, links, shared.shutdown.clone(), pace, snapshots)
+        StoreActor::recovered(state, links, shared.shutdown.clone(), config, snapshots)
     }
 }
 

@@ -208,7 +208,7 @@ pub fn peers(
     let (core, reads) = (&member.core, member.reads.clone());
     let (shared, store) = (core.raft.state().clone(), member.store.clone());
     let hash = Arc::new(move |rev| shared.require_store().and_then(|()| reads.hash_kv(rev)));
-    let stores = stores::router(member.stores.clone(), move |asked| store.answer_peer(asked));
+    let stores = stores::router(member.stores.clone(), move |asked| store.serve_peer(asked));
     let keeper = member.disk_keeper.clone();
     let disks = disk_notice::router(core.transport.clone(), move |id, is_full| {
         keeper.peer_notice(id, is_full);

@@ -219,10 +219,10 @@ pub async fn start(
         leases: lease_keeper.clone(),
         tokens: token_sink(auth.actor.clone()),
     };
-    let (pace, shutdown) = (base.pace(), base.shutdown.clone());
+    let (store_config, shutdown) = (base.store_config(), base.shutdown.clone());
     let (guard, member_dir) = (history.clone(), dir.member());
     let store_actor = StoreActor::start_in_arbiter(&rt::named_thread("store"), move |_| {
-        StoreActor::recovered(state, links, shutdown, pace, snapshots)
+        StoreActor::recovered(state, links, shutdown, store_config, snapshots)
             .guarding_history(guard, member_dir)
     });
     let store = StoreHandle::new(store_actor.clone().recipient());
@@ -239,7 +239,7 @@ pub async fn start(
     let entries = wal.reader();
     let links = RaftLinks {
         requests,
-        own: base.raft.clone(),
+        handle: base.raft.clone(),
         state: publishers.raft,
         store: store.clone(),
         leases: lease_keeper.clone(),
@@ -260,7 +260,7 @@ pub async fn start(
     let ((attached, is_attached), peers) = (oneshot::channel(), transport.clone());
     let raft_actor = RaftActor::start_in_arbiter(&raft_thread, move |ctx| {
         // Before the actor starts, since that may already commit entries.
-        links.own.attach(ctx.address().recipient().into());
+        links.handle.attach(ctx.address().recipient().into());
         let _ = attached.send(());
         RaftActor::recovered(driver, links, files, peers)
     });
@@ -507,8 +507,8 @@ impl Base<'_> {
         DiskHandle(keeper.recipient())
     }
 
-    fn pace(&self) -> store::Pace {
-        store::Pace {
+    fn store_config(&self) -> store::StoreConfig {
+        store::StoreConfig {
             compact_rows: self.config.experimental_compaction_batch_limit,
             compact_pause: self.config.experimental_compaction_sleep_interval,
             slow_apply: self.config.experimental_warning_apply_duration,

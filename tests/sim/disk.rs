@@ -8,7 +8,7 @@ use rusd_mvcc::backend::{
     Backend, BackendError, Batch, Bucket, MemBackend, Op, Part, Piece, RowReader,
 };
 use rusd_pb::raftpb::{Entry, HardState};
-use rusd_raft::log::{Archive, LogSummary};
+use rusd_raft::log::{LogReader, LogSummary};
 use rusd_storage::wal::sync_watermark::Reach;
 use rusd_testkit::TestRng;
 use std::collections::BTreeMap;
@@ -238,7 +238,7 @@ fn kept(log: &Log, now: u64) -> usize {
     log.synced.iter().filter(|(done, _)| *done <= now).map(|(_, count)| *count).max().unwrap_or(0)
 }
 
-impl Archive for Disk {
+impl LogReader for Disk {
     fn entries(&self, low: u64, high: u64, _: u64) -> Result<Vec<Entry>, String> {
         Ok(self.log().entries.range(low..high).map(|(_, entry)| entry.clone()).collect())
     }

@@ -7,7 +7,7 @@ pub mod leader_only;
 
 use crate::driver::{Change, Driver, NodeStatus};
 use crate::effect::{RaftEffect, StoreWork, WalWrite};
-use crate::log::Archive;
+use crate::log::LogReader;
 use crate::node::RaftNode;
 use crate::ready::ReadyOutput;
 use rusd_base::ids::MemberId;
@@ -20,6 +20,10 @@ use std::time::Instant;
 pub mod paths {
     pub mod driver {
         pub use crate::driver::{Change, Driver, Dropped, NodeStatus as Standing, Settings};
+    }
+
+    pub mod log {
+        pub use crate::log::{Log, LogReader as Archive, LogStart, LogSummary};
     }
 
     pub mod node {
@@ -95,7 +99,7 @@ fn run<W, R, O: World>(
 }
 
 #[doc(hidden)]
-impl<A: Archive> Driver<A> {
+impl<A: LogReader> Driver<A> {
     #[deprecated]
     pub fn standing(&self) -> NodeStatus {
         self.status()
@@ -128,7 +132,7 @@ impl<A: Archive> Driver<A> {
 }
 
 #[doc(hidden)]
-impl<A: Archive, W, R> RaftNode<A, W, R> {
+impl<A: LogReader, W, R> RaftNode<A, W, R> {
     #[deprecated]
     pub fn standing(&self) -> NodeStatus {
         self.status()

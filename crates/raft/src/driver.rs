@@ -1,7 +1,7 @@
 //! The raft crate's `RawNode` with etcd's settings, and the corrections that mixed clusters need.
 //! `ready.rs` takes its output.
 
-use crate::log::{Archive, Log, LogStart};
+use crate::log::{Log, LogReader, LogStart};
 use crate::persist::PendingWrites;
 use crate::probes::Probes;
 use crate::validate::{self, Refused};
@@ -61,7 +61,7 @@ fn is_plain_vote_request(message: &Message) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Dropped;
 
-pub struct Driver<A: Archive> {
+pub struct Driver<A: LogReader> {
     pub(super) raw: RawNode<Log<A>>,
     member: MemberId,
     pub(super) pending: PendingWrites,
@@ -77,12 +77,12 @@ pub struct Driver<A: Archive> {
     leader_commit: u64,
 }
 
-impl<A: Archive> Driver<A> {
+impl<A: LogReader> Driver<A> {
     /// Starts from a recovered log.
     pub fn new(
         settings: Settings,
         start: LogStart,
-        archive: A,
+        reader: A,
         logger: &slog::Logger,
     ) -> Result<Driver<A>, raft::Error> {
         let config = Config {
@@ -99,7 +99,7 @@ impl<A: Archive> Driver<A> {
             ..Config::default()
         };
         let written_state = start.hard_state;
-        let mut log = Log::new(archive, start);
+        let mut log = Log::new(reader, start);
         log.set_applied(settings.applied);
         let raw = RawNode::new(&config, log, logger)?;
         Ok(Driver {
@@ -246,7 +246,7 @@ impl<A: Archive> Driver<A> {
         }
         validate::admit(&message, position, |index| log.term(index).ok())?;
         let asks = [MessageType::MsgAppendResponse, MessageType::MsgReadIndex];
-        if self.leads_from_outside() && asks.contains(&message.get_msg_type()) {
+        if self.is_removed_leader() && asks.contains(&message.get_msg_type()) {
             return Ok(());
         }
         // An etcd that wins counts on the voters having waited, when it extends the leases.
@@ -411,12 +411,12 @@ impl<A: Archive> Driver<A> {
         let raft = &self.raw.raft;
         raft.leader_id != raft::INVALID_ID
             && raft.lead_transferee.is_none()
-            && !self.leads_from_outside()
+            && !self.is_removed_leader()
     }
 
     /// Whether a leader may answer read indexes: it has committed in its own term, and is a member.
     pub fn can_read_index(&self) -> bool {
-        if self.leads_from_outside() {
+        if self.is_removed_leader() {
             return false;
         }
         let status = self.status();
@@ -464,7 +464,7 @@ impl<A: Archive> Driver<A> {
             Change::V2(change) => self.raw.apply_conf_change(change)?,
         };
         self.raw.mut_store().set_conf_state(state.clone());
-        if self.leads_from_outside() && self.is_saving() {
+        if self.is_removed_leader() && self.is_saving() {
             // Once they are saved the crate would look for this member's own progress.
             self.step_down();
         }
@@ -475,7 +475,7 @@ impl<A: Archive> Driver<A> {
     /// heartbeat, as in etcd, but it commits nothing: the crate would look for its own progress and
     /// panic. Nor does it answer reads, since the crate asks nobody where one voter is left,
     /// whoever that is.
-    fn leads_from_outside(&self) -> bool {
+    fn is_removed_leader(&self) -> bool {
         let raft = &self.raw.raft;
         raft.state == StateRole::Leader && raft.prs().get(self.member.0).is_none()
     }

@@ -1,4 +1,4 @@
-//! The log as the raft crate sees it: a bounded cache of recent entries over an archive on disk.
+//! The log as the raft crate sees it: a bounded cache of recent entries over the WAL.
 
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use rusd_base::limits;
@@ -9,8 +9,8 @@ use std::collections::VecDeque;
 /// them: a new leader's followers are mostly a few entries behind.
 const RECENT_BYTES_MAX: usize = 1024 * 1024;
 
-/// Entries that are no longer in memory; `storage::wal` implements it.
-pub trait Archive: Send + 'static {
+/// Reads entries that are no longer in memory; `storage::wal` implements it.
+pub trait LogReader: Send + 'static {
     /// Entries `low..high`, at least one, stopping after `bytes_max`.
     fn entries(&self, low: u64, high: u64, bytes_max: u64) -> Result<Vec<Entry>, String>;
 }
@@ -62,7 +62,7 @@ pub struct LogStart {
 }
 
 pub struct Log<A> {
-    archive: A,
+    reader: A,
     hard_state: HardState,
     conf_state: ConfState,
     floor: u64,
@@ -77,11 +77,11 @@ pub struct Log<A> {
     pub(crate) replicated: u64,
 }
 
-impl<A: Archive> Log<A> {
+impl<A: LogReader> Log<A> {
     /// Takes the log over from recovery.
-    pub fn new(archive: A, start: LogStart) -> Log<A> {
+    pub fn new(reader: A, start: LogStart) -> Log<A> {
         let mut log = Log {
-            archive,
+            reader,
             hard_state: start.hard_state,
             conf_state: start.conf_state,
             floor: start.floor,
@@ -187,7 +187,7 @@ impl<A: Archive> Log<A> {
     }
 }
 
-impl<A: Archive> Storage for Log<A> {
+impl<A: LogReader> Storage for Log<A> {
     fn initial_state(&self) -> raft::Result<RaftState> {
         Ok(RaftState { hard_state: self.hard_state, conf_state: self.conf_state.clone() })
     }
@@ -209,7 +209,7 @@ impl<A: Archive> Storage for Log<A> {
         let cached_from = self.cache.front().map_or(u64::MAX, |entry| entry.index);
         if low < cached_from {
             let high = high.min(cached_from);
-            return self.archive.entries(low, high, bytes_max).map_err(|reason| {
+            return self.reader.entries(low, high, bytes_max).map_err(|reason| {
                 raft::Error::Store(StorageError::Other(Box::new(std::io::Error::other(reason))))
             });
         }
@@ -268,7 +268,7 @@ mod tests {
     use super::*;
 
     struct Nothing;
-    impl Archive for Nothing {
+    impl LogReader for Nothing {
         fn entries(&self, low: u64, _: u64, _: u64) -> Result<Vec<Entry>, String> {
             Ok(vec![entry(low, 1, 0)])
         }

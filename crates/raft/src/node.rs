@@ -13,7 +13,7 @@ mod stalls;
 
 use crate::driver::{Driver, NodeStatus};
 use crate::effect::{CommittedBatch, RaftEffect, StoreWork};
-use crate::log::Archive;
+use crate::log::LogReader;
 use crate::reads::Reads;
 use crate::ready::ReadyOutput;
 use crate::snapshot_transfers::Sending;
@@ -55,7 +55,7 @@ pub struct Cancellation<W, R> {
 }
 
 /// See the module. `W` waits for a proposal's result, and `R` for a read index.
-pub struct RaftNode<A: Archive, W, R> {
+pub struct RaftNode<A: LogReader, W, R> {
     pub driver: Driver<A>,
     is_cancelled: Cancellation<W, R>,
     /// As of the last [`RaftEffect::PublishStatus`].
@@ -88,7 +88,7 @@ pub struct RaftNode<A: Archive, W, R> {
     backlog: ApplyBacklog,
 }
 
-impl<A: Archive, W, R> RaftNode<A, W, R> {
+impl<A: LogReader, W, R> RaftNode<A, W, R> {
     /// Takes over a recovered driver.
     pub fn new(driver: Driver<A>, is_cancelled: Cancellation<W, R>, now: Instant) -> Self {
         RaftNode {

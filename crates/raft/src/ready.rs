@@ -19,7 +19,7 @@
 
 use crate::driver::Driver;
 use crate::effect::{RaftEffect, WalWrite};
-use crate::log::Archive;
+use crate::log::LogReader;
 use crate::persist::PendingReady;
 use rusd_pb::raftpb::{Entry, HardState, Message, MessageType, Snapshot};
 
@@ -51,7 +51,7 @@ fn may_precede_fsync(message: &Message) -> bool {
     )
 }
 
-impl<A: Archive> Driver<A> {
+impl<A: LogReader> Driver<A> {
     /// Takes the next Ready, if there is one, and adds its I/O to `effects`.
     pub(crate) fn process_ready<W, R>(
         &mut self,

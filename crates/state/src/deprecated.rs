@@ -10,15 +10,17 @@ use crate::replica::{
     AppliedChange, AppliedEntry, ApplyError, CatchUp, EntryContent, Recovery, Replica,
     ReplicatedState, SnapshotState, StoreEffect, StoreLoss,
 };
+use bytes::Bytes;
 use rusd_base::error::Error;
 use rusd_base::ids::MemberId;
 use rusd_cluster::members::{Members, PeerChange, Rejected};
 use rusd_cluster::v2::{Image, Time};
-use rusd_mvcc::backend::BackendError;
+use rusd_mvcc::backend::{BackendError, Bucket};
 use rusd_mvcc::{CompactionScan, RemovedVersions};
 use rusd_pb::etcdserverpb::AlarmMember;
 use rusd_pb::raftpb::{Entry, Message};
 use rusd_raft::effect::StoreWork;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// `rusd::replica`, with its items under the former names.
@@ -182,7 +184,28 @@ impl<W> Replica<W> {
 }
 
 #[doc(hidden)]
+impl lease::LeaseTable {
+    #[deprecated]
+    pub fn hang(&mut self, key: &[u8], lease: i64) {
+        self.attach(key, lease);
+    }
+}
+
+#[doc(hidden)]
 impl Machine {
+    #[deprecated]
+    pub fn give_up(&mut self, reason: BackendError) {
+        self.mark_damaged(reason);
+    }
+
+    #[deprecated]
+    pub fn mend(
+        &mut self,
+        rows: BTreeMap<(Bucket, Bytes), Option<Bytes>>,
+    ) -> Result<usize, BackendError> {
+        self.restore_rows(rows)
+    }
+
     #[deprecated]
     pub fn flaw(&self) -> Option<BackendError> {
         self.bad_page()

@@ -2,7 +2,7 @@
 
 mod trigger;
 
-pub use rusd_storage::checkpointer::{Fresh, Install, Replacement};
+pub use rusd_storage::checkpointer::{Install, InstalledStore as Fresh, Replacement};
 pub use trigger::Trigger;
 
 #[doc(hidden)]

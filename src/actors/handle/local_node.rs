@@ -133,13 +133,13 @@ impl Node for LocalNode {
     }
 
     fn raft_status(&self) -> RaftStatus {
-        let (standing, store) = (self.state().raft.status(), &self.state().store);
+        let (status, store) = (self.state().raft.status(), &self.state().store);
         RaftStatus {
             term: store.applied_term(),
-            leader: standing.leader,
-            committed_index: standing.committed,
+            leader: status.leader,
+            committed_index: status.committed,
             applied_index: store.applied_index(),
-            is_learner: standing.is_learner,
+            is_learner: status.is_learner,
         }
     }
 

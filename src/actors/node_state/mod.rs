@@ -131,8 +131,8 @@ impl NodeState {
 
     /// The term in which this member leads, once it has applied all entries of earlier terms.
     pub fn promoted_term(&self) -> Option<u64> {
-        let (standing, promoted) = (self.raft.status(), self.store.promoted_term());
-        (standing.is_leader && standing.term == promoted).then_some(promoted)
+        let (status, promoted) = (self.raft.status(), self.store.promoted_term());
+        (status.is_leader && status.term == promoted).then_some(promoted)
     }
 
     /// Whether this member is a promoted leader and the only member, and has applied all that a
@@ -203,18 +203,18 @@ mod tests {
     #[test]
     fn a_member_leads_alone_only_when_it_has_applied_earlier_terms() {
         let Publishers { raft, store, .. } = Publishers::new(MemberId(1), ClusterId(2));
-        let standing = |term, is_leader, is_alone| {
+        let status = |term, is_leader, is_alone| {
             raft.publish_status(NodeStatus { term, is_leader, is_alone, ..NodeStatus::default() });
         };
-        standing(3, true, true);
+        status(3, true, true);
         assert!(!raft.leads_alone(), "its own term's entry is not applied");
         store.publish_promoted(3);
         assert!(raft.leads_alone());
-        standing(4, true, true);
+        status(4, true, true);
         assert!(!raft.leads_alone(), "promoted in an earlier term");
-        standing(3, false, true);
+        status(3, false, true);
         assert!(!raft.leads_alone());
-        standing(3, true, false);
+        status(3, true, false);
         assert!(!raft.leads_alone());
     }
 

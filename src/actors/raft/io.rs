@@ -4,7 +4,7 @@ use super::messages::{ReadWaiter, Waiter, WalSynced};
 use rusd_cluster::members::{Member, PeerChange};
 use rusd_pb::raftpb::{ConfState, Entry, Message, Snapshot};
 use rusd_raft::effect::WalWrite;
-use rusd_raft::log::Archive;
+use rusd_raft::log::LogReader;
 use rusd_raft::node::{Acknowledged, RaftNode};
 use std::time::Instant;
 
@@ -12,7 +12,7 @@ use std::time::Instant;
 pub type Raft<L> = RaftNode<L, Waiter, ReadWaiter>;
 
 /// The WAL and the transport. Writes take effect in order. After an error the member must exit.
-pub trait RaftIo<L: Archive> {
+pub trait RaftIo<L: LogReader> {
     fn send(&mut self, messages: Vec<Message>);
     /// Returns whether the write is durable already. If not, [`WalSynced::Ready`] follows.
     fn append(&mut self, write: WalWrite) -> Result<bool, String>;

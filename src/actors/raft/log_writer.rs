@@ -73,7 +73,7 @@ struct Writer {
 /// RaftActor's end of the queue. When it is dropped, the thread finishes its jobs and exits.
 pub(super) struct LogWriter {
     writer: Arc<Writer>,
-    spare: Arc<SegmentPreallocator>,
+    next_segment: Arc<SegmentPreallocator>,
     clock: Arc<dyn Clock>,
     thread: Option<JoinHandle<()>>,
 }
@@ -84,10 +84,10 @@ impl LogWriter {
         state: Publisher<PublishedWal>,
         clock: Arc<dyn Clock>,
     ) -> LogWriter {
-        let spare = wal.spare();
+        let next_segment = wal.spare();
         let (wal, queue) = (Mutex::new(wal), Mutex::default());
         let writer = Writer { wal, state, queue, work: Condvar::new(), done: Condvar::new() };
-        LogWriter { writer: Arc::new(writer), spare, clock, thread: None }
+        LogWriter { writer: Arc::new(writer), next_segment, clock, thread: None }
     }
 
     /// Starts the thread; a failed write ends the member.
@@ -146,7 +146,7 @@ impl LogWriter {
         }
         let queued = queue.bytes;
         drop(queue);
-        self.spare.has_space_for((queued + bytes) as u64)
+        self.next_segment.has_space_for((queued + bytes) as u64)
     }
 
     /// Since when the disk has been at work; `None` if it has nothing to do.

@@ -43,7 +43,7 @@ const FLUSHES_PER_YIELD: u32 = 32;
 pub struct RaftActor {
     state: RaftState<WalReader>,
     io: WalIo,
-    own: RaftHandle,
+    handle: RaftHandle,
     has_batch_timer: bool,
     /// Counts up to [`FLUSHES_PER_YIELD`].
     flushes: u32,
@@ -57,11 +57,11 @@ impl RaftActor {
         files: RaftFiles,
         transport: Transport,
     ) -> RaftActor {
-        let (own, lost) = (links.own.clone(), files.loss_marker.as_ref());
+        let (handle, lost) = (links.handle.clone(), files.loss_marker.as_ref());
         RaftActor {
             state: RaftState::new(driver, lost.and_then(LostEntryMarker::read), links),
-            io: WalIo::new(files, transport, own.clone()),
-            own,
+            io: WalIo::new(files, transport, handle.clone()),
+            handle,
             has_batch_timer: false,
             flushes: 0,
         }
@@ -83,7 +83,7 @@ impl RaftActor {
     }
 
     fn arm_batch_timer(&mut self, ctx: &mut Context<Self>) {
-        if self.has_batch_timer || !self.own.is_busy() {
+        if self.has_batch_timer || !self.handle.is_busy() {
             return;
         }
         self.has_batch_timer = true;

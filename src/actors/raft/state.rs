@@ -17,7 +17,7 @@ use rusd_obs::log::known;
 use rusd_obs::metrics::metrics;
 use rusd_raft::driver::{Driver, NodeStatus};
 use rusd_raft::effect::{RaftEffect, WalWrite};
-use rusd_raft::log::Archive;
+use rusd_raft::log::LogReader;
 use rusd_raft::node::{Acknowledged, Cancellation, RaftNode};
 use rusd_state::replica::AppliedChange;
 use std::time::{Duration, Instant};
@@ -35,14 +35,14 @@ const BATCHES_PER_FLUSH_MAX: u32 = 16;
 /// The queue that RaftActor reads, and what it writes to.
 pub struct RaftLinks {
     pub requests: RequestReceiver,
-    pub own: RaftHandle,
+    pub handle: RaftHandle,
     pub state: Publisher<PublishedRaft>,
     pub store: StoreHandle,
     pub leases: LeaseHandle,
 }
 
 /// RaftActor's state.
-pub struct RaftState<L: Archive> {
+pub struct RaftState<L: LogReader> {
     pub raft: Raft<L>,
     links: RaftLinks,
     /// What [`RaftIo::save_lost_entry`] was given last.
@@ -51,13 +51,13 @@ pub struct RaftState<L: Archive> {
     last_sweep: Instant,
 }
 
-impl<L: Archive> RaftState<L> {
+impl<L: LogReader> RaftState<L> {
     /// Takes over a recovered driver, and the proof of a lost entry if the disk has one.
     pub fn new(driver: Driver<L>, lost: Option<Acknowledged>, links: RaftLinks) -> RaftState<L> {
-        let now = links.own.clock().now();
+        let now = links.handle.clock().now();
         let is_cancelled =
             Cancellation { proposer: Waiter::is_closed, reader: ReadWaiter::is_closed };
-        let election_timeout = links.own.timing().election_timeout;
+        let election_timeout = links.handle.timing().election_timeout;
         let mut raft =
             RaftNode::new(driver, is_cancelled, now).with_election_timeout(election_timeout);
         if let Some(entry) = lost {
@@ -157,22 +157,23 @@ impl<L: Archive> RaftState<L> {
 
     /// The time until [`RaftState::on_timer`] is due for a tick.
     pub fn until_tick(&self) -> Duration {
-        let due = self.last_tick + self.links.own.timing().tick_interval;
+        let due = self.last_tick + self.links.handle.timing().tick_interval;
         due.saturating_duration_since(self.now())
     }
 
     fn now(&self) -> Instant {
-        self.links.own.clock().now()
+        self.links.handle.clock().now()
     }
 
     fn flush(&mut self, io: &mut impl RaftIo<L>) -> Result<(), String> {
         failpoint::hit(failpoint::RAFT_FLUSH);
         // A single member with few callers has nothing else to do while it writes.
-        let is_inline = self.raft.status().is_alone && !self.links.own.is_busy();
+        let is_inline = self.raft.status().is_alone && !self.links.handle.is_busy();
         io.allow_inline_writes(is_inline);
         let mut batches = 0;
         loop {
-            if (is_inline || batches < BATCHES_PER_FLUSH_MAX) && self.links.own.queue.has_batch() {
+            if (is_inline || batches < BATCHES_PER_FLUSH_MAX) && self.links.handle.queue.has_batch()
+            {
                 batches += 1;
                 self.take_requests();
             }
@@ -274,7 +275,7 @@ impl<L: Archive> RaftState<L> {
     }
 
     fn tick_if_due(&mut self, io: &mut impl RaftIo<L>) -> Result<(), String> {
-        let (now, interval) = (self.now(), self.links.own.timing().tick_interval);
+        let (now, interval) = (self.now(), self.links.handle.timing().tick_interval);
         let Some(due) = tick_due(self.last_tick, interval, now) else { return Ok(()) };
         let passed = now.saturating_duration_since(std::mem::replace(&mut self.last_tick, due));
         if self.raft.status().is_leader && passed > HEARTBEAT_LATE_TICKS * interval {
@@ -306,7 +307,7 @@ impl<L: Archive> RaftState<L> {
         if others > 0 {
             metrics().heartbeat_send_failures.inc_by(others as u64);
             tracing::warn!(
-                "heartbeat-interval" = ?self.links.own.timing().tick_interval,
+                "heartbeat-interval" = ?self.links.handle.timing().tick_interval,
                 ?passed,
                 "leader failed to send out heartbeat on time; took too long, leader is overloaded"
             );

@@ -43,17 +43,26 @@ pub(super) struct WalIo {
     loss_marker: Option<LostEntryMarker>,
     checkpointer: CheckpointerHandle,
     transport: Transport,
-    own: RaftHandle,
+    handle: RaftHandle,
     inline_until: Option<Instant>,
 }
 
 impl WalIo {
-    pub(super) fn new(files: RaftFiles, transport: Transport, own: RaftHandle) -> WalIo {
+    pub(super) fn new(files: RaftFiles, transport: Transport, handle: RaftHandle) -> WalIo {
         let RaftFiles { wal, wal_state, retention, snap_dir, loss_marker, checkpointer } = files;
-        let retention = LogRetention::new(retention, wal.trimmer(), own.state().clone());
-        let log = LogWriter::new(wal, wal_state, own.clock().clone());
+        let retention = LogRetention::new(retention, wal.trimmer(), handle.state().clone());
+        let log = LogWriter::new(wal, wal_state, handle.clock().clone());
         let inline_until = None;
-        WalIo { log, retention, snap_dir, loss_marker, checkpointer, transport, own, inline_until }
+        WalIo {
+            log,
+            retention,
+            snap_dir,
+            loss_marker,
+            checkpointer,
+            transport,
+            handle,
+            inline_until,
+        }
     }
 
     /// Starts the WAL's thread, which reports to `actor`.
@@ -81,7 +90,7 @@ impl RaftIo<WalReader> for WalIo {
     }
 
     fn append(&mut self, write: WalWrite) -> Result<bool, String> {
-        let is_inline = self.inline_until.is_some_and(|until| self.own.clock().now() < until);
+        let is_inline = self.inline_until.is_some_and(|until| self.handle.clock().now() < until);
         let failed = |error| format!("failed to write the WAL: {error}");
         if is_inline && self.log.write_inline(&write).map_err(failed)? {
             return Ok(true);
@@ -99,11 +108,11 @@ impl RaftIo<WalReader> for WalIo {
     }
 
     fn unique_id(&mut self) -> u64 {
-        self.own.next_id()
+        self.handle.next_id()
     }
 
     fn allow_inline_writes(&mut self, is_allowed: bool) {
-        self.inline_until = is_allowed.then(|| self.own.clock().now() + INLINE_WRITES_FOR);
+        self.inline_until = is_allowed.then(|| self.handle.clock().now() + INLINE_WRITES_FOR);
     }
 
     fn has_space_for(&self, entries: &[Entry]) -> bool {
@@ -135,7 +144,7 @@ impl RaftIo<WalReader> for WalIo {
             }
             LogCompaction::Skipped(index) => self.checkpointer.recorded(index, Vec::new()),
             LogCompaction::Periodic => {
-                if self.retention.has_surplus(raft, self.own.clock().now()) {
+                if self.retention.has_surplus(raft, self.handle.clock().now()) {
                     self.checkpointer.released(self.retention.trim(raft));
                 }
             }

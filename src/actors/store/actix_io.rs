@@ -9,6 +9,7 @@ use crate::actors::raft::messages::{ToRaft, Waiter};
 use crate::actors::rt;
 use crate::actors::shutdown::{ShutdownHandle, ShutdownReason};
 use actix::{AsyncContext as _, Context};
+use rusd_base::clock::Clock;
 use rusd_base::ids::MemberId;
 use rusd_base::threads;
 use rusd_cluster::members::Member;
@@ -31,6 +32,19 @@ use std::time::Duration;
 /// A member exits this long after it has applied its own removal, so that the others learn of that
 /// from it (etcd v3.5.17 `server.go` applyEntries).
 const REMOVED_STOP_DELAY: Duration = Duration::from_secs(1);
+
+/// StoreActor's settings, from the flags.
+#[derive(Clone)]
+pub struct StoreConfig {
+    /// Rows of one batch of a compaction.
+    pub compact_rows: usize,
+    /// Pause for each such batch.
+    pub compact_pause: Duration,
+    /// A request whose apply takes longer is worth a warning.
+    pub slow_apply: Duration,
+    /// Measures that.
+    pub clock: Arc<dyn Clock>,
+}
 
 /// The files and peers that StoreActor uses.
 pub(super) struct StoreDeps {

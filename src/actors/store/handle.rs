@@ -6,7 +6,7 @@ use crate::actors::raft::messages::Waiter;
 use crate::actors::watch_hub::feed::Feed;
 use rusd_base::error::{Error, Result};
 use rusd_raft::effect::StoreWork;
-use rusd_rafthttp::stores::Asked;
+use rusd_rafthttp::stores::Asked as PeerRequest;
 use tokio::sync::oneshot;
 
 /// StoreActor's handle. Reads of keys do not need it.
@@ -28,7 +28,7 @@ impl StoreHandle {
         self.0.send(ToStore::Watch { epoch, hub: feed });
     }
 
-    pub fn answer_peer(&self, request: Asked) {
+    pub fn serve_peer(&self, request: PeerRequest) {
         self.0.send(ToStore::Asked(request));
     }
 

@@ -8,7 +8,7 @@ use actix::{Message, Recipient};
 use bytes::Bytes;
 use rusd_cluster::v2::{self, Image, Stats, Watch};
 use rusd_raft::effect::StoreWork;
-use rusd_rafthttp::stores::Asked;
+use rusd_rafthttp::stores::Asked as PeerRequest;
 use rusd_state::apply::Machine;
 use tokio::sync::oneshot;
 
@@ -26,7 +26,7 @@ pub enum ToStore {
     /// It has failed to open another member's store, for this reason.
     NotExchanged(String),
     /// A peer's request for this store or its digests.
-    Asked(Asked),
+    Asked(PeerRequest),
     /// WatchHub wants events from now on, or no longer. `epoch` comes back with the first.
     Watch { epoch: u64, hub: Option<Feed> },
     /// A request of the v2 API.

@@ -14,6 +14,9 @@ pub(crate) mod state;
 pub(crate) mod timings;
 mod tree;
 
+pub(crate) use actix_io::StoreConfig;
+#[doc(hidden)]
+pub use actix_io::StoreConfig as Pace;
 pub(crate) use handle::StoreHandle;
 pub(crate) use messages::ToStore;
 pub(crate) use state::StoreLinks;
@@ -32,7 +35,6 @@ use crate::actors::raft::messages::Waiter;
 use crate::actors::rt;
 use crate::actors::shutdown::ShutdownHandle;
 use actix::{Actor, AsyncContext, Context, Handler};
-use rusd_base::clock::Clock;
 use rusd_base::{failpoint, pinned_path, threads};
 use rusd_cluster::v2::Time;
 use rusd_cluster::version;
@@ -60,19 +62,6 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// SyncTicker).
 const V2_SYNC_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What the flags say about the work of this actor.
-#[derive(Clone)]
-pub struct Pace {
-    /// Rows of one batch of a compaction.
-    pub compact_rows: usize,
-    /// Pause for each such batch.
-    pub compact_pause: Duration,
-    /// A request whose apply takes longer is worth a warning.
-    pub slow_apply: Duration,
-    /// Measures that.
-    pub clock: Arc<dyn Clock>,
-}
-
 type PeriodicStep = fn(&mut StoreActor, &mut Context<StoreActor>) -> Duration;
 
 pub type View = Box<dyn Fn() -> std::result::Result<engine::View, BackendError> + Send>;
@@ -97,7 +86,7 @@ pub struct StoreActor {
     store: StoreState<Received>,
     deps: StoreDeps,
     shared: Arc<NodeState>,
-    pace: Pace,
+    config: StoreConfig,
     tree: TreeService,
     timings: Timings,
 }
@@ -108,19 +97,19 @@ impl StoreActor {
         state: ReplicatedState,
         links: StoreLinks,
         shutdown: ShutdownHandle,
-        pace: Pace,
+        config: StoreConfig,
         snapshots: SnapshotParts,
     ) -> StoreActor {
-        let (now, shared) = (pace.clock.now(), links.state.reader());
+        let (now, shared) = (config.clock.now(), links.state.reader());
         let marker = snapshots.outvoted.read().as_deref().map(LossCause::of_marker);
         let unverified = snapshots.unverified.read().map(|donor| UnverifiedCopy::new(donor, now));
         let repair =
             Repair::new(shared.member_id, snapshots.has_periodic_checks, marker, unverified);
-        let compaction = Compaction::new(pace.compact_rows, pace.compact_pause, now);
+        let compaction = Compaction::new(config.compact_rows, config.compact_pause, now);
         let deps = StoreDeps { snapshots, raft: links.raft.clone(), shutdown, history: None };
         let store = StoreState::new(state, links, repair, compaction);
         let (tree, timings) = Default::default();
-        StoreActor { store, deps, shared, pace, tree, timings }
+        StoreActor { store, deps, shared, config, tree, timings }
     }
 
     /// Has repairs compare the donor's history, use the files in `dir` if there is no donor,
@@ -140,18 +129,18 @@ impl StoreActor {
     }
 
     fn apply(&mut self, work: StoreWork<Waiter>, ctx: &mut Context<Self>) {
-        let (pace, trigger) = (&self.pace, &mut self.deps.snapshots.trigger);
-        let mut begun = pace.clock.now();
+        let (config, trigger) = (&self.config, &mut self.deps.snapshots.trigger);
+        let mut begun = config.clock.now();
         let _busy = rusd_obs::busy::APPLY.start(begun);
         let effects = self.store.apply(work, |_, applied| {
-            let ended = pace.clock.now();
+            let ended = config.clock.now();
             if let EntryContent::V2(_) = &applied.content {
                 trigger.note_v2(ended);
             }
             if applied.version_fell {
                 trigger.force();
             }
-            self.timings.applied(ended.duration_since(begun), applied, pace.slow_apply);
+            self.timings.applied(ended.duration_since(begun), applied, config.slow_apply);
             begun = ended;
         });
         let effects = effects.unwrap_or_else(|error| rt::fatal(&error.to_string()));
@@ -189,7 +178,7 @@ impl StoreActor {
     /// Asks for a snapshot of what is applied.
     fn snap_if_due(&mut self) {
         let index = self.store.replica.applied_index();
-        let (log_bytes, now) = (self.shared.wal.written_bytes(), self.pace.clock.now());
+        let (log_bytes, now) = (self.shared.wal.written_bytes(), self.config.clock.now());
         let trigger = &mut self.deps.snapshots.trigger;
         if self.shared.disk.wal_intact_from().is_some_and(|intact| trigger.index() < intact) {
             trigger.force();
@@ -247,7 +236,7 @@ impl StoreActor {
     fn sync_v2(&mut self, _: &mut Context<Self>) -> Duration {
         let tree = self.store.replica.state.cluster.tree();
         if tree.has_ttl_keys() && self.shared.raft.status().is_leader {
-            let (Time(time), method) = (Time::of_day(self.pace.clock.unix()), "SYNC".to_owned());
+            let (Time(time), method) = (Time::of_day(self.config.clock.unix()), "SYNC".to_owned());
             self.store.links.raft.submit_v2(rpc::Request { method, time, ..Default::default() });
         }
         V2_SYNC_INTERVAL

@@ -80,7 +80,7 @@ impl<F> StoreState<F> {
         let effects = self.replica.apply(work, Time::of_day(clock.unix()), |entry, applied| {
             failpoint::hit(failpoint::STORE_APPLY);
             revokes.extend(AppliedRevoke::new(entry, &applied.content, &applied.result));
-            if is_outdated(&applied.content) {
+            if needs_snapshot_for_joiners(&applied.content) {
                 state.publish_outdated(entry.index);
             }
             if let (EntryContent::V3(request), Ok(_)) = (&applied.content, &applied.result) {
@@ -356,8 +356,8 @@ impl<F> StoreState<F> {
     }
 }
 
-/// Whether a member that joins must not get this entry from the log.
-fn is_outdated(content: &EntryContent) -> bool {
+/// Whether a member that joins must get a snapshot instead of this entry.
+fn needs_snapshot_for_joiners(content: &EntryContent) -> bool {
     match content {
         // 3.6 accepts v2 entries with members' attributes, and 3.7 not always.
         EntryContent::V2(request) => !release::minor().has_v2 || subject(request) == Subject::Tree,

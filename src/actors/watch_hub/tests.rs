@@ -5,7 +5,7 @@ use super::*;
 use crate::actors::checkpointer::{CheckpointerHandle, Trigger};
 use crate::actors::handle::watch::{EVERY_WATCHER, Notice, Watching};
 use crate::actors::raft::messages::Waiter;
-use crate::actors::store::{Pace, SnapshotParts, StoreActor, StoreHandle, ToStore};
+use crate::actors::store::{SnapshotParts, StoreActor, StoreConfig, StoreHandle, ToStore};
 use crate::actors::testing::{TestNode, no_stores};
 use actix::{Actor as _, Recipient};
 use actix_rt::Arbiter;
@@ -61,7 +61,7 @@ impl World {
         let reader = machine.reader();
         let links = TestNode::new(Arc::new(SystemClock)).into_store_links();
         let clock = Arc::new(SystemClock);
-        let pace = Pace {
+        let config = StoreConfig {
             compact_rows: 10,
             compact_pause: Duration::ZERO,
             slow_apply: Duration::from_secs(60),
@@ -81,7 +81,7 @@ impl World {
                 send,
             };
             let state = ReplicatedState { machine, cluster: Cluster::default() };
-            StoreActor::recovered(state, links, Default::default(), pace, parts)
+            StoreActor::recovered(state, links, Default::default(), config, parts)
         });
         let store = store.recipient();
         let hub_store = StoreHandle::new(store.clone());

@@ -1,13 +1,13 @@
 //! Replaces a running member's database file, and opens a new engine and store on it.
 
 use super::options;
-use crate::actors::checkpointer::{Fresh, Install, Replacement};
 use crate::actors::node_state::NodeState;
 use rusd_base::failpoint;
 use rusd_config::settings::Config;
 use rusd_state::apply::{Machine, Options};
 use rusd_state::replica::{CatchUp, LossCause};
 use rusd_storage::checkpoint::Checkpoint;
+use rusd_storage::checkpointer::{Install, InstalledStore, Replacement};
 use rusd_storage::datadir::DataDir;
 use rusd_storage::import::{self, Trust};
 use rusd_storage::markers::Outvoted;
@@ -35,7 +35,7 @@ pub fn installer(config: &Config, dir: DataDir, log: WalReader, shared: Arc<Node
 }
 
 impl Installer {
-    fn install(&mut self, replacement: &Replacement) -> Result<Fresh> {
+    fn install(&mut self, replacement: &Replacement) -> Result<InstalledStore> {
         failpoint::hit(failpoint::INSTALL_RENAME);
         self.quarantine()?;
         let (index, is_there) = match replacement {
@@ -89,7 +89,12 @@ impl Installer {
         Ok(index)
     }
 
-    fn open(&self, path: &Path, database: File, replacement: &Replacement) -> Result<Fresh> {
+    fn open(
+        &self,
+        path: &Path,
+        database: File,
+        replacement: &Replacement,
+    ) -> Result<InstalledStore> {
         let (node_id, cluster_id) = (self.shared.member_id.0, self.shared.cluster_id.0);
         let engine = Arc::new(open_engine(path, Metadata { node_id, cluster_id })?.engine);
         engine.set_memtables_max(self.options.memory.memtables);
@@ -100,7 +105,7 @@ impl Installer {
             self.catch_up(&mut machine, catch_up)?;
         }
         let checkpoint = Checkpoint::of(&self.dir.snap(), database, &engine)?;
-        Ok(Fresh { checkpoint, engine, machine })
+        Ok(InstalledStore { checkpoint, engine, machine })
     }
 
     fn catch_up(&self, machine: &mut Machine, catch_up: &CatchUp) -> Result<()> {

@@ -9,7 +9,7 @@ use prost::Message as _;
 use rusd::simulation::{StoreEvent, Waiter};
 use rusd_mvcc::backend::BackendError;
 use rusd_raft::effect::StoreWork;
-use rusd_raft::log::Archive as _;
+use rusd_raft::log::LogReader as _;
 use rusd_state::apply::{Payload, payload};
 use rusd_state::consistency::digests::Finding;
 use rusd_state::repair::{RepairError, RepairEvent, StoreCopy};

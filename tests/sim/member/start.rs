@@ -184,8 +184,9 @@ impl Process {
             move || server::LeaseState::new(&leases, terms, renewals.clone(), proposer.clone());
         let pool = rusd_base::backpressure::WatchPool::new(usize::MAX);
         let watches = server::WatchState::new(state.machine.reader(), store.clone(), pool);
-        let (own, leases, tokens) = (raft.clone(), keeper.clone(), server::Mailbox::new(drop));
-        let raft_links = server::RaftLinks { requests, own, state: publishers.raft, store, leases };
+        let (handle, leases, tokens) = (raft.clone(), keeper.clone(), server::Mailbox::new(drop));
+        let raft_links =
+            server::RaftLinks { requests, handle, state: publishers.raft, store, leases };
         let store_links = server::StoreLinks {
             state: publishers.store,
             raft: raft.clone(),
@@ -237,7 +238,7 @@ impl Process {
     /// Starts the actors. A compaction that a crash has interrupted goes on.
     pub fn begin(&mut self) -> Result<(), String> {
         if self.facts.kept.damaged {
-            self.store.replica.state.machine.give_up(BackendError("it is damaged".to_owned()));
+            self.store.replica.state.machine.mark_damaged(BackendError("it is damaged".to_owned()));
             self.check_store()?;
         }
         self.store.resume_compaction(&mut self.ports);

@@ -9,7 +9,7 @@ use rusd_cluster::members::{Member, Members};
 use rusd_pb::raftpb::{ConfChangeType, Snapshot, SnapshotMetadata};
 
 pub(crate) struct NoArchive;
-impl Archive for NoArchive {
+impl LogReader for NoArchive {
     fn entries(&self, _: u64, _: u64, _: u64) -> Result<Vec<Entry>, String> {
         Err("nothing archived".to_owned())
     }
@@ -65,18 +65,18 @@ impl Outside {
         None
     }
 
-    fn run<A: Archive>(&mut self, node: &mut Driver<A>, effect: Option<RaftEffect<(), ()>>) {
+    fn run<A: LogReader>(&mut self, node: &mut Driver<A>, effect: Option<RaftEffect<(), ()>>) {
         if let Some(ready) = effect.and_then(|effect| self.io(&effect)) {
             self.persisted(node, ready);
         }
     }
 
-    fn persisted<A: Archive>(&mut self, node: &mut Driver<A>, ready: u64) {
+    fn persisted<A: LogReader>(&mut self, node: &mut Driver<A>, ready: u64) {
         let effect = node.on_persisted(ready);
         self.run(node, effect);
     }
 
-    fn process<A: Archive>(&mut self, node: &mut Driver<A>) -> Option<ReadyOutput> {
+    fn process<A: LogReader>(&mut self, node: &mut Driver<A>) -> Option<ReadyOutput> {
         let mut effects = Vec::new();
         let output = node.process_ready(&mut effects);
         effects.into_iter().for_each(|effect| self.run(node, Some(effect)));
@@ -302,8 +302,6 @@ fn leadership_is_handed_over_to_a_voter() {
     assert_eq!(nodes[0].status().term, 3);
 }
 
-/// With proposals on their way, at whose commit the crate would panic: in a message, or not
-/// even saved.
 #[test]
 fn a_request_that_has_missed_the_leader_is_dropped_and_not_refused() {
     let mut nodes = led(3);
@@ -317,6 +315,8 @@ fn a_request_that_has_missed_the_leader_is_dropped_and_not_refused() {
     }
 }
 
+/// With proposals on their way, at whose commit the crate would panic: in a message, or not
+/// even saved.
 #[test]
 fn a_leader_that_is_removed_goes_on_and_commits_nothing() {
     for unsaved in [false, true] {
@@ -477,7 +477,7 @@ fn an_etcd_candidate_gets_no_vote_before_the_election_timeout() {
 fn a_member_that_is_far_behind_gets_the_log_a_little_at_a_time() {
     /// Entries so large that each is a message.
     struct Large;
-    impl Archive for Large {
+    impl LogReader for Large {
         fn entries(&self, index: u64, _: u64, _: u64) -> Result<Vec<Entry>, String> {
             Ok(vec![Entry { index, term: 1, ..Entry::default() }])
         }

@@ -4,7 +4,7 @@
 use super::RaftNode;
 use crate::driver::Change;
 use crate::effect::RaftEffect;
-use crate::log::Archive;
+use crate::log::LogReader;
 use rusd_base::limits::CHANGES_PENDING_MAX;
 use rusd_pb::raftpb::{ConfChange, ConfState};
 use std::collections::VecDeque;
@@ -22,7 +22,7 @@ impl<W> Default for Changes<W> {
     }
 }
 
-impl<A: Archive, W, R> RaftNode<A, W, R> {
+impl<A: LogReader, W, R> RaftNode<A, W, R> {
     /// Queues a membership change. Returns its waiter if the queue is full.
     pub fn change(&mut self, change: ConfChange, waiter: W) -> Result<(), W> {
         if self.changes.queued.len() >= CHANGES_PENDING_MAX {

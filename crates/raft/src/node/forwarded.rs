@@ -3,7 +3,7 @@
 //! To raft, one that was kept is one that the network has delayed.
 
 use super::RaftNode;
-use crate::log::Archive;
+use crate::log::LogReader;
 use rusd_pb::raftpb::{Entry, Message, MessageType};
 use std::collections::VecDeque;
 
@@ -41,7 +41,7 @@ impl Forwarded {
     }
 }
 
-impl<A: Archive, W, R> RaftNode<A, W, R> {
+impl<A: LogReader, W, R> RaftNode<A, W, R> {
     /// Keeps a proposal that raft would drop now; any other message comes back.
     pub(super) fn keep_forwarded(&mut self, message: Message) -> Option<Message> {
         let forwarded = &mut self.forwarded;

@@ -7,7 +7,7 @@
 //! date, and exits only while the proof keeps coming: no single message ends a member.
 
 use super::RaftNode;
-use crate::log::Archive;
+use crate::log::LogReader;
 use crate::validate::Refused;
 use rusd_cluster::advice;
 use rusd_pb::raftpb::{Message, MessageType};
@@ -50,7 +50,7 @@ pub(super) struct LogLoss {
     refuted_for: usize,
 }
 
-impl<A: Archive, W, R> RaftNode<A, W, R> {
+impl<A: LogReader, W, R> RaftNode<A, W, R> {
     /// The lost entry that keeps this member from voting. It must outlast a restart.
     pub fn lost_entry(&self) -> Option<Acknowledged> {
         match self.log_loss?.proof {

@@ -1,7 +1,7 @@
 //! Makes the node keep to the role in Raft that the member's lifecycle gives it.
 
 use super::RaftNode;
-use crate::log::Archive;
+use crate::log::LogReader;
 use rusd_base::ids::MemberId;
 use rusd_cluster::lifecycle::{Event, Lifecycle, LogHealth, RaftRole};
 use std::cmp::Reverse;
@@ -21,7 +21,7 @@ pub(super) enum Departure {
     Complete,
 }
 
-impl<A: Archive, W, R> RaftNode<A, W, R> {
+impl<A: LogReader, W, R> RaftNode<A, W, R> {
     /// Follows the member's lifecycle. To be called before each tick, with the voters that could
     /// take over the leadership.
     pub fn follow_lifecycle(&mut self, lifecycle: Lifecycle, successors: &[MemberId]) {

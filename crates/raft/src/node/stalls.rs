@@ -5,7 +5,7 @@
 //! slow the disks may be.
 
 use super::RaftNode;
-use crate::log::Archive;
+use crate::log::LogReader;
 use std::time::{Duration, Instant};
 
 /// Tenths of the election timeout after which the leader transfers its leadership. With the next
@@ -21,7 +21,7 @@ const REPEATED_TRANSFER_TENTHS: u32 = 13;
 /// its readiness probes.
 pub(super) const STALL_MIN: Duration = Duration::from_secs(2);
 
-impl<A: Archive, W, R> RaftNode<A, W, R> {
+impl<A: LogReader, W, R> RaftNode<A, W, R> {
     /// Records since when the others have committed entries that this member's disk lacks.
     pub(super) fn track_lag(&mut self, now: Instant) {
         self.lagging_since = self.driver.is_outrun().then(|| self.lagging_since.unwrap_or(now));

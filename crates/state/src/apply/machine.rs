@@ -227,7 +227,7 @@ impl Machine {
     }
 
     /// Nothing is applied from now on.
-    pub fn give_up(&mut self, reason: BackendError) {
+    pub fn mark_damaged(&mut self, reason: BackendError) {
         self.damage.get_or_insert(reason);
     }
 
@@ -316,7 +316,10 @@ impl Machine {
 
     /// Writes what is missing of rows that entries up to the position have left: an engine made by
     /// an earlier version, say. The number of rows that were not as they must be.
-    pub fn mend(&mut self, rows: BTreeMap<(Bucket, Bytes), Row>) -> Result<usize, BackendError> {
+    pub fn restore_rows(
+        &mut self,
+        rows: BTreeMap<(Bucket, Bytes), Row>,
+    ) -> Result<usize, BackendError> {
         let mut ops = Vec::new();
         for ((bucket, key), value) in rows {
             if self.backend.0.get(bucket, &key)? != value {
@@ -336,7 +339,7 @@ impl Machine {
         let there = self.rows(Bucket::Members);
         let mended = there.and_then(|there| {
             let rows = super::cluster::all_rows(&there, members).into_iter();
-            self.mend(rows.map(|(bucket, key, value)| ((bucket, key), value)).collect())
+            self.restore_rows(rows.map(|(bucket, key, value)| ((bucket, key), value)).collect())
         });
         if let Err(damage) = &mended {
             // Nothing can be applied any more.
@@ -442,7 +445,7 @@ impl Machine {
             self.submit_ops(ops);
         }
         for change in &changes {
-            self.leases.hang(&change.key, change.lease);
+            self.leases.attach(&change.key, change.lease);
         }
         if !changes.is_empty() {
             self.store.publish();
@@ -465,7 +468,7 @@ impl Machine {
         self.backend.0.submit(Batch { ops, consistent_index, term, revision, size_bytes });
         self.submitted = self.position;
         if let Some(failure) = self.backend.0.failure() {
-            self.give_up(failure);
+            self.mark_damaged(failure);
         }
     }
 

@@ -155,7 +155,7 @@ impl LeaseTable {
         })?;
         for (key, lease) in leased {
             if table.contains(LeaseId(lease)) {
-                table.hang(&key, lease);
+                table.attach(&key, lease);
             }
         }
         Ok(table)
@@ -233,8 +233,8 @@ impl LeaseTable {
         }))
     }
 
-    /// Hangs a key on a lease, or on none for 0, and off the one before.
-    pub fn hang(&mut self, key: &[u8], lease: i64) {
+    /// Attaches a key to a lease, or to none for 0, and detaches it from its previous one.
+    pub fn attach(&mut self, key: &[u8], lease: i64) {
         let shared = self.shared();
         if lease == 0 && shared.lease_of.is_empty() {
             return;

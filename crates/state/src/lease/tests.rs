@@ -59,17 +59,17 @@ fn a_key_hangs_on_one_lease() {
     let backend = MemBackend::default();
     let mut leases = table(&backend, &[]);
     let reader = leases.reader();
-    leases.hang(b"z", 1);
-    leases.hang(b"a", 1);
-    leases.hang(b"a", -1);
+    leases.attach(b"z", 1);
+    leases.attach(b"a", 1);
+    leases.attach(b"a", -1);
     assert_eq!(
         (reader.keys(LeaseId(1)), reader.keys(LeaseId(-1))),
         (vec!["z".into()], vec!["a".into()])
     );
-    leases.hang(b"a", 1);
+    leases.attach(b"a", 1);
     assert_eq!(reader.keys(LeaseId(1)), ["a", "z"]);
-    leases.hang(b"a", 0);
-    leases.hang(b"z", 0);
+    leases.attach(b"a", 0);
+    leases.attach(b"z", 0);
     assert!(reader.keys(LeaseId(1)).is_empty() && reader.lease_of(b"z").is_none());
 }
 
@@ -109,7 +109,7 @@ fn the_table_is_what_a_naive_one_is() {
                     let revoked = table.revoke(LeaseId(id));
                     assert_eq!(revoked.is_ok(), model.leases.remove(&id).is_some());
                     for (key, _) in model.lease_of.iter().filter(|(_, lease)| **lease == id) {
-                        table.hang(key, 0);
+                        table.attach(key, 0);
                     }
                     model.lease_of.retain(|_, lease| *lease != id);
                     revoked.ok()
@@ -123,12 +123,12 @@ fn the_table_is_what_a_naive_one_is() {
                     noted.flatten()
                 }
                 3 if model.leases.contains_key(&id) => {
-                    table.hang(&key, id);
+                    table.attach(&key, id);
                     model.lease_of.insert(key, id);
                     None
                 }
                 _ => {
-                    table.hang(&key, 0);
+                    table.attach(&key, 0);
                     model.lease_of.remove(&key);
                     None
                 }

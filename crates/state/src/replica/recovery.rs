@@ -148,7 +148,7 @@ impl Recovery {
         if state.machine.position().0 > self.fed {
             return Ok(0);
         }
-        let left = state.machine.mend(std::mem::take(&mut self.rows))?;
+        let left = state.machine.restore_rows(std::mem::take(&mut self.rows))?;
         let mended = left + state.machine.write_member_rows(state.cluster.members())?;
         if std::mem::take(&mut self.has_new_change) {
             super::entry::persist_membership(&mut state.machine);

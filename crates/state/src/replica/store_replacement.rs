@@ -59,7 +59,7 @@ impl<W> Replica<W> {
             return false;
         }
         self.has_store = false;
-        self.state.machine.give_up(BackendError(loss.reason.clone()));
+        self.state.machine.mark_damaged(BackendError(loss.reason.clone()));
         self.reset_digests();
         true
     }

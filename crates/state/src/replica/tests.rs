@@ -249,7 +249,7 @@ fn an_entry_that_cannot_be_read_is_an_error() {
 #[test]
 fn members_go_on_without_a_store_and_the_next_one_catches_up() {
     let mut replica = replica(0);
-    replica.state.machine.give_up(rusd_mvcc::backend::BackendError("damage".to_owned()));
+    replica.state.machine.mark_damaged(rusd_mvcc::backend::BackendError("damage".to_owned()));
     let member = Member { id: OWN.0, peer_urls: vec!["http://a:1".into()], ..Member::default() };
     let entries = vec![put(1, 0), change(2, &add_change(&member))];
     let effects = replica.apply(told(&[1], entries.clone()), Time(0), |_, _| {}).unwrap();

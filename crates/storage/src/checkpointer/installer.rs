@@ -2,7 +2,7 @@
 //! checkpointer's own, which gives way to all others: the member waits for this work, and the
 //! threads of the new engine would keep that low priority for good.
 
-use super::{Fresh, Install, Replacement};
+use super::{Install, InstalledStore, Replacement};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 
@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 pub(super) struct InstallThread {
     /// At most one is on its way.
     asks: Option<Sender<Replacement>>,
-    answers: Receiver<Result<Fresh, String>>,
+    answers: Receiver<Result<InstalledStore, String>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -28,7 +28,7 @@ impl InstallThread {
     }
 
     /// Waits until it is done.
-    pub(super) fn install(&self, replacement: Replacement) -> Result<Fresh, String> {
+    pub(super) fn install(&self, replacement: Replacement) -> Result<InstalledStore, String> {
         if let Some(asks) = &self.asks {
             // If nobody takes it, nobody answers.
             let _ = asks.send(replacement);

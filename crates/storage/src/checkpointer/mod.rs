@@ -84,14 +84,14 @@ pub enum Replacement {
 }
 
 /// The store that is opened on a leader's snapshot, or on the copy of a repair.
-pub struct Fresh {
+pub struct InstalledStore {
     pub checkpoint: Checkpoint,
     pub engine: Arc<Engine>,
     pub machine: Machine,
 }
 
 /// Puts a database into the place of the one there is.
-pub type Install = Box<dyn FnMut(&Replacement) -> Result<Fresh, String> + Send>;
+pub type Install = Box<dyn FnMut(&Replacement) -> Result<InstalledStore, String> + Send>;
 
 /// The requests that wait for the checkpointer.
 #[derive(Default)]

@@ -3,7 +3,9 @@
 use super::budget::Budget;
 use super::installer::InstallThread;
 use super::rest::Rest;
-use super::{Fresh, Host, HostStatus, Inbox, Install, Replacement, Reply, Request, is_pressing};
+use super::{
+    Host, HostStatus, Inbox, Install, InstalledStore, Replacement, Reply, Request, is_pressing,
+};
 use crate::checkpoint::{Checkpoint, CheckpointError, Way};
 use crate::engine::{Current, Engine};
 use crate::snap::{self, Snap};
@@ -290,7 +292,7 @@ impl Worker {
         self.snaps.clear();
         self.hurry = false;
         self.inbox.snapshots.store(0, Ordering::Release);
-        let Fresh { checkpoint, engine, machine } = self.installer.install(replacement)?;
+        let InstalledStore { checkpoint, engine, machine } = self.installer.install(replacement)?;
         self.store.checkpoint = checkpoint;
         self.host.checkpointed(self.host.status().log_bytes);
         self.replaced.push(self.store.engine.now());

@@ -135,7 +135,7 @@ pub fn open_stand_in(
     let mut machine = Machine::open(engine.clone(), options)?;
     machine.skip(index, term);
     machine.flush_position();
-    machine.give_up(BackendError(reason.to_owned()));
+    machine.mark_damaged(BackendError(reason.to_owned()));
     Ok((engine, machine))
 }
 

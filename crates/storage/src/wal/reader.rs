@@ -354,7 +354,7 @@ fn next_entry(
     }
 }
 
-impl rusd_raft::log::Archive for WalReader {
+impl rusd_raft::log::LogReader for WalReader {
     fn entries(&self, low: u64, high: u64, bytes_max: u64) -> Result<Vec<Entry>, String> {
         WalReader::entries(self, low, high, bytes_max).map_err(|error| error.to_string())
     }

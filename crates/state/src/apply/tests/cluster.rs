@@ -136,12 +136,12 @@ fn rows_that_are_missing_are_mended() {
         rows.insert((bucket, key(name)), c.world.backend.get(bucket, name.as_bytes()).unwrap());
     }
     rows.insert((Bucket::Members, key("ab")), None);
-    assert_eq!(c.world.machine.mend(rows.clone()).unwrap(), 0);
+    assert_eq!(c.world.machine.restore_rows(rows.clone()).unwrap(), 0);
     c.world.index += 1;
     let gone = wrong.map(|(bucket, name)| (bucket, key(name), None)).to_vec();
     c.world.machine.record(c.world.index, 2, gone);
     assert_ne!(c.hash(), before);
-    assert_eq!(c.world.machine.mend(rows).unwrap(), 2);
+    assert_eq!(c.world.machine.restore_rows(rows).unwrap(), 2);
     assert_eq!(c.hash(), before);
     c.world.reopen();
     assert_eq!(c.hash(), before);
