@@ -3,7 +3,6 @@ package robustness
 import (
 	"cmp"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -31,7 +30,6 @@ func TestVerdict(t *testing.T) {
 	outage := outcome{Counts: check.Counts{"json": {check.LostSessions: 3, check.FailedCalls: 9}}}
 	onlyLocks := outcome{Counts: check.Counts{"json": {check.LostSessions: 3, check.FailedCalls: 2, check.FailedLocks: 2}}}
 	oneMoreSession.rusd.Counts["proxy"][check.FailedCalls] = 1
-	thrice := []run{oneMoreSession, oneMoreSession, oneMoreSession}
 	// A letter for each attempt at a grant: the lease ended Late or On time, or the grant failed.
 	leases := func(letters string) *outcome {
 		o := with("clientv3", check.LateLeases, 0, float64(strings.Count(letters, "L"))).rusd
@@ -54,9 +52,7 @@ func TestVerdict(t *testing.T) {
 		{"wrong result in a repeat, under overload", "", "Lost writes", []run{longGap, {lost, overloaded}}},
 		{"worse twice", "", repeats, []run{manyFailed, manyFailed}},
 		{"worse three times", "", "Failed calls, of json: etcd / rusd, 2 / 60, 2 / 60, 2 / 60", []run{manyFailed, manyFailed, manyFailed}},
-		{"one more session lost, five times", "", repeats, slices.Concat(thrice, thrice[1:])},
-		{"one more session lost, six times", "", "Lost sessions, of proxy", slices.Concat(thrice, thrice)},
-		{"etcd once loses none", "", "Lost sessions, of proxy", []run{oneMoreSession, with("proxy", check.LostSessions, 0, 1), oneMoreSession}},
+		{"one more session lost", "", "Lost sessions, of proxy", []run{oneMoreSession, oneMoreSession, oneMoreSession}},
 		{"sessions lost while all calls succeed", "", repeats, []run{with("json", check.LostSessions, 3, 3)}},
 		{"sessions lost, and the Locks that needed them", "", repeats, []run{{onlyLocks, &onlyLocks}}},
 		{"sessions lost on slow links, as on etcd", "slow-links m2", passes, []run{{onlyLocks, &onlyLocks}}},

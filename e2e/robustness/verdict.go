@@ -17,9 +17,6 @@ const (
 	// runsToConfirm is the number of runs in a row in which rusd must be clearly worse in the same figure. A busy machine
 	// and Raft's random timeouts can make either server lose one run.
 	runsToConfirm = 3
-	// runsToConfirmSharedLosses replaces it for the sessions of a kind of client that loses some on etcd too. Chance then
-	// decides how many, and with no margin an equal server is worse in about one run of three.
-	runsToConfirmSharedLosses = 6
 	// toleratedRatio is the factor by which rusd's figure may exceed etcd's, before the margin is added.
 	toleratedRatio = 1.5
 	// overloadDelay is the scheduling delay from which a run measures the machine and not the servers. A commit takes
@@ -158,9 +155,8 @@ func verdict(s faults.Scenario, runs []run) (failures []string, needsRun bool) {
 	for _, r := range complete[1:] {
 		suspects = slices.DeleteFunc(suspects, func(f figure) bool { return !slices.Contains(r.worse(s), f) })
 	}
-	suspects, pending := splitConfirmed(s, suspects, complete)
-	if len(suspects) == 0 {
-		return failures, pending
+	if len(complete) < runsToConfirm {
+		return failures, len(suspects) > 0
 	}
 	for _, f := range suspects {
 		failure := fmt.Sprintf("%s, of %s: etcd / rusd", f.metric, f.client)
@@ -170,18 +166,4 @@ func verdict(s faults.Scenario, runs []run) (failures []string, needsRun bool) {
 		failures = append(failures, failure)
 	}
 	return failures, false
-}
-
-// splitConfirmed returns the suspects that have been worse in enough runs, and whether others need another run.
-func splitConfirmed(s faults.Scenario, suspects []figure, runs []run) (confirmed []figure, pending bool) {
-	for _, f := range suspects {
-		needed := runsToConfirm
-		if f.metric == check.LostSessions && !slices.ContainsFunc(runs, func(r run) bool { return r.limit(f, s) == 0 }) {
-			needed = runsToConfirmSharedLosses
-		}
-		if len(runs) >= needed {
-			confirmed = append(confirmed, f)
-		}
-	}
-	return confirmed, len(confirmed) < len(suspects)
 }
