@@ -170,8 +170,8 @@ var (
 
 // headlines are the ten figures that lead the page, and make the README's chart.
 var headlines = []selection{
+	{"Median write, 2,000 nodes, fsync +8 ms", slowDiskCluster, "", p50},
 	{"CPU time per call, 5,000 Kubernetes nodes", largeCluster, "", cpuPerThousand},
-	{"Write p99, 5,000 Kubernetes nodes", largeCluster, "", p99},
 	{"RSS with mapped files, 5,000 nodes", largeCluster, "", peakMemory},
 	{"CPU time per put, 1 client", lonePut, "", cpuPerThousand},
 	{"CPU time per put, 1,000 clients", manyPuts, "", cpuPerThousand},

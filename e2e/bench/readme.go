@@ -7,10 +7,11 @@ import (
 	"rusd/e2e/markdown"
 )
 
-// readmeHeadline is the README's paragraph of figures; empty if the results lack one of them.
+// readmeHeadline is the README's paragraph of figures; empty if the results lack one of them. Both servers keep up
+// with its load, so that the latency is not that of a saturated machine.
 func (r results) readmeHeadline() string {
 	figures := r.selected([]selection{
-		{row: largeCluster, column: cpuPerThousand}, {row: largeCluster, column: p99},
+		{row: slowDiskCluster, column: p50}, {row: slowDiskCluster, column: cpuPerThousand},
 	})
 	if len(figures) < 2 {
 		return ""
@@ -19,11 +20,14 @@ func (r results) readmeHeadline() string {
 		rusd, reference := c.texts()
 		return rusd + " instead of " + reference
 	}
-	run := r.runs()[r.runIndex(largeCluster)]
-	return fmt.Sprintf("Under the synthetic load of 5,000 Kubernetes nodes, with three compactions, three members need %s\n"+
-		"of CPU time per call. The p99 of writes is %s.\n"+
-		"These are medians of %d rounds of `%s` (%s) in turns with %s, on %s; see the\n[method](docs/benchmarks.md#method).\n",
-		both(figures[0]), both(figures[1]), run.Rounds, run.Commit, run.Build, r.Reference, run.Hardware)
+	run, rounds := r.runs()[r.runIndex(slowDiskCluster)], "one round"
+	if run.Rounds > 1 {
+		rounds = fmt.Sprintf("the median of %d rounds", run.Rounds)
+	}
+	return fmt.Sprintf("Under the synthetic load of 2,000 Kubernetes nodes, with 8 ms added to each fsync, the median write takes\n"+
+		"%s, and three members together need %s of CPU time per call.\n"+
+		"That is %s of `%s` (%s) against %s, on %s, which also run the load; see the\n[method](docs/benchmarks.md#method).\n",
+		both(figures[0]), both(figures[1]), rounds, run.Commit, run.Build, r.Reference, run.Hardware)
 }
 
 // publishInRepository writes the page in docs, and the README's figures.
