@@ -96,8 +96,8 @@ func isComparable(f figure, s faults.Scenario) bool {
 		return f.metric != check.StaleBackups
 	case s.Has(faults.FailsLookups) && s.Has(faults.FailsFsyncs):
 		// An etcd that DNS has cut off gets no entry to sync, so it stays up and calls wait there. rusd stays connected,
-		// and exits like the others, so calls fail at once. The length of the outage is still compared.
-		return f.metric != check.FailedCalls
+		// and exits like the others, so grpcio's calls fail at once. The length of the outage is still compared.
+		return f != figure{clients.Grpcio, check.FailedCalls}
 	}
 	return true
 }
