@@ -207,7 +207,7 @@ impl GrpcContext {
             return Ok(identity);
         }
         // This member's roles may be stale; a rejection must not be.
-        self.read_index().await?;
+        self.wait_linearizable().await?;
         self.permit_operations(credentials, txn).await
     }
 
@@ -322,7 +322,7 @@ impl GrpcContext {
     }
 
     /// Waits until this member has applied all that was committed before the call.
-    pub(super) fn read_index(&self) -> impl Future<Output = Result<(), Error>> + Send {
+    pub(super) fn wait_linearizable(&self) -> impl Future<Output = Result<(), Error>> + Send {
         current_call::raft_wait(self.node.linearizable_read_notify())
     }
 }

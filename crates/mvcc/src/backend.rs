@@ -162,7 +162,7 @@ pub trait Backend: RowReader {
         None
     }
 
-    /// The first damage that any reader has met. Rows that are not damaged are still given.
+    /// The first bad page of the database file that a reader has met. Other rows stay readable.
     fn flaw(&self) -> Option<BackendError> {
         None
     }

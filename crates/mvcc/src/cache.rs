@@ -80,7 +80,7 @@ impl RowCache {
 
     /// Takes a row that somebody read. A copy: the engine's may be a piece of a block, which would
     /// stay with it.
-    pub(crate) fn take(&self, revision: Revision, row: &[u8]) {
+    pub(crate) fn insert_copy(&self, revision: Revision, row: &[u8]) {
         self.insert(revision, Bytes::copy_from_slice(row));
     }
 
@@ -112,8 +112,8 @@ mod tests {
     #[test]
     fn large_rows_take_only_their_part_and_displace_no_small_ones() {
         let (cache, at) = (RowCache::new(12 << 20), |main| Revision { main, sub: 0 });
-        cache.take(at(0), b"small");
-        (1..2000).for_each(|main| cache.take(at(main), &[7; 8192]));
+        cache.insert_copy(at(0), b"small");
+        (1..2000).for_each(|main| cache.insert_copy(at(main), &[7; 8192]));
         let kept = (1..2000).filter_map(|main| cache.get(at(main))).count();
         assert!((100..=128).contains(&kept), "{kept}");
         assert!(cache.get(at(0)).is_some());

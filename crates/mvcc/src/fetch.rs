@@ -24,18 +24,18 @@ const CACHED_ROWS_MAX: usize = 1000;
 
 impl Contents {
     /// The rows of these versions, in their order. `from` has those that neither the cache has nor
-    /// `fresh` gives. `all` is how many the answer has that they are a part of.
+    /// `uncommitted` gives. `total` is the number of rows in the whole response.
     pub(super) fn rows(
         &self,
         from: &dyn RowReader,
         versions: &[KeyVersion],
-        all: usize,
-        fresh: impl Fn(Revision) -> Option<Bytes>,
+        total: usize,
+        uncommitted: impl Fn(Revision) -> Option<Bytes>,
     ) -> Result<Vec<Bytes>, BackendError> {
         let mut cold: Vec<(Revision, usize)> = Vec::new();
         let mut rows: Vec<Bytes> = Vec::with_capacity(versions.len());
         for (at, KeyVersion { revision, .. }) in versions.iter().enumerate() {
-            let row = self.cache.get(*revision).or_else(|| fresh(*revision));
+            let row = self.cache.get(*revision).or_else(|| uncommitted(*revision));
             rows.push(row.unwrap_or_else(|| {
                 cold.push((*revision, at));
                 Bytes::new()
@@ -43,7 +43,7 @@ impl Contents {
         }
         // The rows of the engine lie in revision order.
         cold.sort_unstable();
-        let is_cached = all <= CACHED_ROWS_MAX || !cold.is_empty() && self.cache.has_room();
+        let is_cached = total <= CACHED_ROWS_MAX || !cold.is_empty() && self.cache.has_room();
         let is_near =
             |a: &(Revision, usize), b: &(Revision, usize)| b.0.main - a.0.main <= PASS_GAP_MAX;
         for near in cold.chunk_by(is_near).filter(|near| near.len() >= PASS_ROWS_MIN) {
@@ -51,8 +51,10 @@ impl Contents {
         }
         read_others(from, &cold, &mut rows)?;
         if is_cached {
-            cold.retain(|(_, at)| all <= CACHED_ROWS_MAX || rows[*at].len() <= SMALL_ROW_BYTES_MAX);
-            cold.iter().for_each(|(revision, at)| self.cache.take(*revision, &rows[*at]));
+            cold.retain(|(_, at)| {
+                total <= CACHED_ROWS_MAX || rows[*at].len() <= SMALL_ROW_BYTES_MAX
+            });
+            cold.iter().for_each(|(revision, at)| self.cache.insert_copy(*revision, &rows[*at]));
         }
         Ok(rows)
     }
@@ -102,7 +104,11 @@ fn read_pass(
 }
 
 /// The row of a version that the open transaction made, as revision `current`: the engine lacks it.
-pub(super) fn changed(changes: &[Change], current: i64, revision: Revision) -> Option<Bytes> {
+pub(super) fn row_in_open_txn(
+    changes: &[Change],
+    current: i64,
+    revision: Revision,
+) -> Option<Bytes> {
     let change = usize::try_from(revision.sub).ok().and_then(|sub| changes.get(sub));
     change.filter(|_| revision.main == current).map(|change| change.row.clone())
 }

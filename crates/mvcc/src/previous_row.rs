@@ -35,7 +35,7 @@ fn cache_newest_row(store: &Contents, key: &[u8], published: i64) {
         && store.cache.get(head.revision).is_none()
         && let Ok(row) = store.row(head.revision)
     {
-        store.cache.take(head.revision, &row);
+        store.cache.insert_copy(head.revision, &row);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::backend::BackendError;
 use crate::contents::Contents;
-use crate::fetch::changed;
+use crate::fetch::row_in_open_txn;
 use crate::index::Keys;
 use crate::range_options::{READ_AT_A_TIME, READ_BYTES_MAX, order, target, within};
 use crate::rank::{Criteria, Ranking};
@@ -187,7 +187,7 @@ impl Contents {
         changes: &[Change],
     ) -> Result<rpc::RangeResponse, BackendError> {
         let Selected { mut versions, current, more, count, is_plain, .. } = selected;
-        let fresh = |revision| changed(changes, current, revision);
+        let fresh = |revision| row_in_open_txn(changes, current, revision);
         let response =
             |kvs, more| rpc::RangeResponse { header: Some(header(current)), kvs, more, count };
         let (len, bytes) = (versions.len(), versions.bytes());

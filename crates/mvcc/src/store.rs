@@ -4,7 +4,7 @@ use crate::backend::{BackendError, Bucket, Op};
 use crate::compact::{self, CompactProgress, CompactionScan, Job, RemovedVersions, ScanResult};
 use crate::contents::{Contents, Slot};
 use crate::counts::Tally;
-use crate::fetch::changed;
+use crate::fetch::row_in_open_txn;
 use crate::index::{Head, Keys, Versions};
 use crate::read::Reader;
 use crate::row::{Change, REVISION_LEN, Row, key_in_row, revision_key, tombstone_key};
@@ -45,12 +45,12 @@ impl Current<'_> {
     /// Encoded `mvccpb.KeyValue`.
     pub fn row(&self) -> Result<Bytes, BackendError> {
         let (store, revision) = (self.store, self.head.revision);
-        let changed = changed(&store.changes, store.txn_revision(), revision);
+        let changed = row_in_open_txn(&store.changes, store.txn_revision(), revision);
         if let Some(row) = changed.or_else(|| store.shared.cache.get(revision)) {
             return Ok(row);
         }
         let row = store.shared.row(revision)?;
-        store.shared.cache.take(revision, &row);
+        store.shared.cache.insert_copy(revision, &row);
         Ok(row)
     }
 }

@@ -33,7 +33,7 @@ pub(super) async fn prepare(mut database: Box<dyn Image>) -> io::Result<(Box<dyn
 }
 
 /// Sends `head`, which may be empty, and then a database that is prepared.
-pub(super) async fn pour(
+pub(super) async fn write_chunks(
     head: Bytes,
     mut database: Box<dyn Image>,
     chunks: &mpsc::Sender<Bytes>,
@@ -111,7 +111,7 @@ mod tests {
     }
 
     /// Sends to a peer that pauses for 31 s after the first chunk.
-    async fn pour_with_pause(exceeds_limit: bool) -> io::Result<()> {
+    async fn write_with_pause(exceeds_limit: bool) -> io::Result<()> {
         let (is_over_limit, (sender, mut chunks)) = (Arc::default(), mpsc::channel(1));
         let database = Box::new(Pinning(0, Arc::clone(&is_over_limit)));
         let peer = async {
@@ -122,14 +122,14 @@ mod tests {
             std::future::pending().await
         };
         tokio::select! {
-            poured = pour(Bytes::new(), database, &sender) => poured,
+            written = write_chunks(Bytes::new(), database, &sender) => written,
             never = peer => never,
         }
     }
 
     #[tokio::test]
     async fn snapshot_to_a_paused_peer_ends_only_when_it_pins_too_much() {
-        let (within, beyond) = tokio::join!(pour_with_pause(false), pour_with_pause(true));
+        let (within, beyond) = tokio::join!(write_with_pause(false), write_with_pause(true));
         within.unwrap();
         assert!(beyond.unwrap_err().to_string().contains("pins 7 bytes"));
     }

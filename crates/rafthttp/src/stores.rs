@@ -200,38 +200,40 @@ impl Stores {
 
     /// A file for the store that is offered, and the bytes that it is to have.
     async fn begin(&self, offer: &HeaderMap, index_min: u64) -> Result<(Received, u64), String> {
-        let told = wire::text(offer, &wire::X_BYTES).parse::<u64>();
-        let told = told.map_err(|_| "it does not tell the size of its store")?;
+        let expected = wire::text(offer, &wire::X_BYTES).parse::<u64>();
+        let expected = expected.map_err(|_| "it does not tell the size of its store")?;
         let dir = self.transport.inner.context.config.snap_dir.clone();
         let (room, file) =
             blocking(move || Received::begin(&dir, index_min).map(|file| (file.room(), file)))
                 .await
                 .map_err(|error| error.to_string())?;
-        if room < told.saturating_add(ROOM_LEFT_BYTES_MIN) {
-            return Err(format!("its store has {told} bytes, and the disk here has {room} left"));
+        if room < expected.saturating_add(ROOM_LEFT_BYTES_MIN) {
+            return Err(format!(
+                "its store has {expected} bytes, and the disk here has {room} left"
+            ));
         }
-        Ok((file, told))
+        Ok((file, expected))
     }
 
     async fn save(
         &self,
         body: Body,
         file: Received,
-        told: u64,
+        expected: u64,
         donor: MemberId,
     ) -> Result<Fetched, String> {
         let mut inflow = Inflow { body, transport: &self.transport };
         let (file, bytes) =
             inflow.copy(BytesMut::new(), file).await.map_err(|error| error.to_string())?;
-        if bytes != told {
-            return Err(format!("{bytes} of {told} bytes came"));
+        if bytes != expected {
+            return Err(format!("{bytes} of {expected} bytes came"));
         }
         let checked = blocking(move || file.check().map(|index| Fetched { file, index, donor }));
         checked.await.map_err(|error| error.to_string())
     }
 }
 
-struct Answering {
+struct ServerState {
     stores: Arc<Stores>,
     ask: Box<dyn Fn(Asked) + Send + Sync>,
     giving: Arc<Semaphore>,
@@ -241,14 +243,14 @@ struct Answering {
 pub fn router(stores: Arc<Stores>, ask: impl Fn(Asked) + Send + Sync + 'static) -> Router {
     let giving = Arc::new(Semaphore::new(GIVING_MAX));
     Router::new()
-        .route(MARKS, post(tell_marks))
+        .route(MARKS, post(serve_digests))
         .route(STORE, post(give_store))
         .route(CONFIRM, post(confirm_request))
         .layer(DefaultBodyLimit::max(QUESTION_BYTES_MAX))
-        .with_state(Arc::new(Answering { stores, ask: Box::new(ask), giving }))
+        .with_state(Arc::new(ServerState { stores, ask: Box::new(ask), giving }))
 }
 
-impl Answering {
+impl ServerState {
     fn admit(&self, headers: &HeaderMap) -> Result<MemberId, StatusCode> {
         self.stores.transport.calling_member(headers).ok_or(StatusCode::FORBIDDEN)
     }
@@ -256,68 +258,68 @@ impl Answering {
 
 /// Confirms a donor's call back, once, if its body is the token of the pending request.
 async fn confirm_request(
-    State(answering): State<Arc<Answering>>,
+    State(server): State<Arc<ServerState>>,
     headers: HeaderMap,
     token: Bytes,
 ) -> Result<StatusCode, StatusCode> {
-    let donor = answering.admit(&headers)?;
-    let mut pending = answering.stores.pending.lock();
+    let donor = server.admit(&headers)?;
+    let mut pending = server.stores.pending.lock();
     let confirmed = pending.take_if(|(to, own)| *to == donor && own.as_bytes() == token);
     confirmed.map(|_| StatusCode::NO_CONTENT).ok_or(StatusCode::GONE)
 }
 
-fn index(question: &mut Bytes) -> Result<u64, StatusCode> {
-    question.try_get_u64().map_err(|_| StatusCode::BAD_REQUEST)
+fn index(body: &mut Bytes) -> Result<u64, StatusCode> {
+    body.try_get_u64().map_err(|_| StatusCode::BAD_REQUEST)
 }
 
-async fn tell_marks(
-    State(answering): State<Arc<Answering>>,
+async fn serve_digests(
+    State(server): State<Arc<ServerState>>,
     headers: HeaderMap,
-    mut question: Bytes,
+    mut body: Bytes,
 ) -> Result<Bytes, StatusCode> {
-    answering.admit(&headers)?;
+    server.admit(&headers)?;
     if wire::text(&headers, &X_APPLY_VERSION) != apply_version() {
         return Err(StatusCode::NOT_FOUND);
     }
     let (reply, answer) = oneshot::channel();
-    (answering.ask)(Asked::Marks(index(&mut question)?..index(&mut question)?, reply));
+    (server.ask)(Asked::Marks(index(&mut body)?..index(&mut body)?, reply));
     match answer.await.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)? {
-        DigestResponse::Marks(stretch) => Ok(stretch.encode()),
+        DigestResponse::Marks(range) => Ok(range.encode()),
         DigestResponse::NoStore => Err(StatusCode::GONE),
         DigestResponse::Foreign => Err(StatusCode::NOT_FOUND),
     }
 }
 
 async fn give_store(
-    State(answering): State<Arc<Answering>>,
+    State(server): State<Arc<ServerState>>,
     headers: HeaderMap,
-    mut question: Bytes,
+    mut body: Bytes,
 ) -> Result<Response, StatusCode> {
-    let to = answering.admit(&headers)?;
-    let index_min = index(&mut question)?;
+    let to = server.admit(&headers)?;
+    let index_min = index(&mut body)?;
     let token = Bytes::copy_from_slice(wire::text(&headers, &X_TOKEN).as_bytes());
-    if !answering.stores.is_confirmed(to, token).await {
+    if !server.stores.is_confirmed(to, token).await {
         tracing::warn!("remote-peer-id" = %to, "refused a store to a request that is unconfirmed");
         return Err(StatusCode::FORBIDDEN);
     }
-    let turn = answering.giving.clone().try_acquire_owned();
-    let turn = turn.map_err(|_| StatusCode::TOO_MANY_REQUESTS)?;
+    let permit = server.giving.clone().try_acquire_owned();
+    let permit = permit.map_err(|_| StatusCode::TOO_MANY_REQUESTS)?;
     let (reply, answer) = oneshot::channel();
-    (answering.ask)(Asked::Store(index_min, reply));
+    (server.ask)(Asked::Store(index_min, reply));
     let database = answer.await.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
     // The engine has told of its damage.
     let prepared = snapshot_stream::prepare(database).await;
     let (database, bytes) = prepared.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
-    let (chunks, body) = mpsc::channel(CHUNKS_MAX);
+    let (chunks, stream) = mpsc::channel(CHUNKS_MAX);
     tokio::spawn(async move {
-        match snapshot_stream::pour(Bytes::new(), database, &chunks).await {
+        match snapshot_stream::write_chunks(Bytes::new(), database, &chunks).await {
             Ok(()) => tracing::info!("remote-peer-id" = %to, bytes, "gave a member this store"),
             Err(error) => tracing::warn!("remote-peer-id" = %to, %error, "failed to give a store"),
         }
-        drop(turn);
+        drop(permit);
     });
     let mut response =
-        Response::new(Body::from_stream(ReceiverStream::new(body).map(Ok::<_, Infallible>)));
+        Response::new(Body::from_stream(ReceiverStream::new(stream).map(Ok::<_, Infallible>)));
     response.headers_mut().insert(wire::X_BYTES, bytes.into());
     Ok(response)
 }

@@ -68,12 +68,12 @@ type Result<T> = std::result::Result<T, CheckpointError>;
 /// Called after each part that was written; says whether to go on.
 pub type Pace<'a> = &'a mut dyn FnMut() -> bool;
 
-/// Whether the file stays the one it is.
+/// How a checkpoint is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
     /// Another file under the same name, no larger than it has to be.
     Replace,
-    /// What changed is added to the file, if there is one.
+    /// An incremental commit to the existing file. It also removes compacted rows.
     Grow,
 }
 
@@ -127,7 +127,7 @@ pub struct Prepared {
 #[derive(Debug)]
 enum Tree {
     /// A whole one in a file that gets the name.
-    Other(Replacement),
+    Rewritten(Replacement),
     Grown(Box<Grown>),
 }
 
@@ -204,22 +204,27 @@ impl Checkpoint {
         let (view, leases) = engine.begin_checkpoint()?;
         match self.current.as_mut().filter(|_| way == Way::Grow) {
             Some(current) if current.can_grow() => {
-                // IMPORTANT: before the first page, which changes the file's size and time.
+                // IMPORTANT: the fingerprint by which a start recognises this file is recorded
+                // before the first page, which changes its size and time.
                 engine.writing_origin(Fingerprint::of(&current.file)?.state())?;
                 current.grow((&view, leases), expected, pace)
             }
-            _ => self.prepare_other(view, expected, pace),
+            _ => self.prepare_rewrite(view, expected, pace),
         }
     }
 
-    fn prepare_other(&self, view: View, expected: u64, pace: Pace<'_>) -> Result<Prepared> {
+    fn prepare_rewrite(&self, view: View, expected: u64, pace: Pace<'_>) -> Result<Prepared> {
         // To defragment is the way out of a full disk. So a file that frees at least as much as it
         // takes may use the reserve, and so may the first, without which no etcd could start here.
         let is_relief = self.current.is_none() || expected > 0 && self.bytes() >= 2 * expected;
         let margins = if is_relief { 0 } else { space::TEMPORARY_FILE_MARGINS };
         let (index, limits) = (view.consistent_index(), (expected, margins));
         let replacement = Replacement::write(self, view, limits, pace)?;
-        Ok(Prepared { index, bytes: replacement.plan.file_bytes(), tree: Tree::Other(replacement) })
+        Ok(Prepared {
+            index,
+            bytes: replacement.plan.file_bytes(),
+            tree: Tree::Rewritten(replacement),
+        })
     }
 
     /// Never lower than before: tools tell the newer of two states by it.
@@ -232,7 +237,7 @@ impl Checkpoint {
     pub fn publish(&mut self, prepared: Prepared, engine: &Engine) -> Result<()> {
         let index = prepared.index;
         match prepared.tree {
-            Tree::Other(replacement) => self.rename(&replacement, index, engine)?,
+            Tree::Rewritten(replacement) => self.rename(&replacement, index, engine)?,
             Tree::Grown(grown) => self.commit_meta_page(*grown, index, engine)?,
         }
         if let Some(current) = &self.current {

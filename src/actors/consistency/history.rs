@@ -49,11 +49,11 @@ impl HistoryGuard {
     /// A sample of the applied entries in `range`, for a peer. `None` while this member leads
     /// and does not know yet how far the log is committed. Blocks.
     pub(crate) fn sample(&self, range: RangeInclusive<u64>) -> Option<LogSample> {
-        let (term, standing) = (self.shared.promoted_term(), self.shared.raft.status());
-        if standing.is_leader && term.is_none() {
+        let (term, status) = (self.shared.promoted_term(), self.shared.raft.status());
+        if status.is_leader && term.is_none() {
             return None;
         }
-        let leadership = term.map(|term| (term, standing.committed));
+        let leadership = term.map(|term| (term, status.committed));
         let first = self.log.bounds().0.max(*range.start());
         let last = self.shared.store.applied_index().min(*range.end());
         let indexes = history::sample_indexes(first..=last).into_iter();
@@ -116,9 +116,9 @@ impl HistoryGuard {
     pub(crate) async fn run(&self) {
         let mut known: BTreeMap<MemberId, (PeerEpoch, Verdict)> = BTreeMap::new();
         loop {
-            let standing = self.shared.raft.status();
+            let status = self.shared.raft.status();
             let epoch_of = |id| {
-                let leads = (standing.leader == id).then_some(standing.term);
+                let leads = (status.leader == id).then_some(status.term);
                 self.transport.active_since(id).map(|since| (since, leads))
             };
             known.retain(|id, (epoch, _)| epoch_of(*id) == Some(*epoch));

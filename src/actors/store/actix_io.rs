@@ -194,7 +194,7 @@ impl StoreIo<Received> for ActixIo<'_> {
                 snapshots.unverified.remove(),
                 "cannot remove the note of an unverified copy",
             ),
-            RepairEffect::ReleaseQuarantine => warn_if_failed(
+            RepairEffect::MarkOldFilesRedundant => warn_if_failed(
                 history.as_ref().map_or(Ok(()), |(_, dir)| quarantine::mark_redundant(dir)),
                 "failed to mark the old store as redundant",
             ),

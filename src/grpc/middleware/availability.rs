@@ -30,7 +30,7 @@ const NOT_DELIVERED: &str = "there is no connection available";
 pub(crate) const STALL_WAIT_MAX: Duration = Duration::from_secs(7);
 
 /// How a call is turned away before it has any effect. As an extension of a request, it is for the
-/// handler to use: see [`require_log`].
+/// handler to use: see [`require_replicated`].
 #[derive(Clone, Copy)]
 pub(super) struct Rejection {
     message: &'static str,
@@ -101,7 +101,7 @@ pub(super) fn kind_of(method: &Method) -> CallKind {
 
 /// Rejects a call that was admitted as [`CallKind::Local`] and turns out to be a write or a
 /// linearizable read, if such calls are rejected. IMPORTANT: before the handler does anything else.
-pub(crate) fn require_log<T>(request: &tonic::Request<T>) -> Result<(), Status> {
+pub(crate) fn require_replicated<T>(request: &tonic::Request<T>) -> Result<(), Status> {
     request.extensions().get::<Rejection>().map_or(Ok(()), |rejection| Err(rejection.status()))
 }
 
@@ -141,7 +141,7 @@ pub(crate) fn serves(lifecycle: Lifecycle, method: &Method) -> bool {
 }
 
 /// Decides on a call to a member that is slow or gone. If the decision depends on the message, it
-/// leaves `rejection` in the request for [`require_log`].
+/// leaves `rejection` in the request for [`require_replicated`].
 pub(super) fn admit<B>(
     context: &GrpcContext,
     lifecycle: Lifecycle,

@@ -82,7 +82,7 @@ impl rpc::auth_server::Auth for Service {
     ) -> RpcResult<rpc::AuthenticateResponse> {
         let rpc::AuthenticateRequest { name, password } = request.into_inner();
         current_call::admin_target(|| format!("user {name}"));
-        self.0.read_index().await?;
+        self.0.wait_linearizable().await?;
         let auth = self.0.node.auth().ok_or(Error::AuthNotEnabled)?;
         // Until no user or role changes between the check of the password and the login's entry.
         loop {

@@ -61,8 +61,8 @@ impl rpc::cluster_server::Cluster for Service {
         request: Request<rpc::MemberListRequest>,
     ) -> RpcResult<rpc::MemberListResponse> {
         if request.get_ref().linearizable {
-            availability::require_log(&request)?;
-            self.0.read_index().await?;
+            availability::require_replicated(&request)?;
+            self.0.wait_linearizable().await?;
         }
         self.0.permit_user(&credentials::of(&request)).await?;
         let header = Some(self.0.header_at(0));

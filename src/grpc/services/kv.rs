@@ -54,7 +54,7 @@ impl Client {
 impl rpc::kv_server::Kv for Service {
     async fn range(&self, request: Request<rpc::RangeRequest>) -> RpcResult<rpc::RangeResponse> {
         if !request.get_ref().serializable {
-            availability::require_log(&request)?;
+            availability::require_replicated(&request)?;
         }
         let (client, request) = Client::split(request);
         // The length of a compressed message precedes it, so all of it is in memory.
@@ -81,7 +81,7 @@ impl rpc::kv_server::Kv for Service {
         request: Request<rpc::RangeRequest>,
     ) -> RpcResult<Self::RangeStreamStream> {
         if !request.get_ref().serializable {
-            availability::require_log(&request)?;
+            availability::require_replicated(&request)?;
         }
         let (client, request) = Client::split(request);
         let call = |request| self.range_stream_once(&client, request);
@@ -105,7 +105,7 @@ impl rpc::kv_server::Kv for Service {
 
     async fn txn(&self, request: Request<rpc::TxnRequest>) -> RpcResult<rpc::TxnResponse> {
         if !validate::is_serializable(request.get_ref()) {
-            availability::require_log(&request)?;
+            availability::require_replicated(&request)?;
         }
         let (client, request) = Client::split(request);
         let (response, permit) = self.execute_txn(&client, request).await?;
@@ -184,7 +184,7 @@ impl Service {
         record_key("range", &request.key, &request.range_end);
         validate::range_stream(&request)?;
         if !request.serializable {
-            self.0.read_index().await?;
+            self.0.wait_linearizable().await?;
         }
         let identity = self.0.permit_range(&client.credentials, &request).await?;
 
@@ -237,7 +237,7 @@ impl Service {
         validate::range(&request)?;
         let slow = SlowRead::begin(self.0.options.slow_read);
         if !request.serializable {
-            self.0.read_index().await?;
+            self.0.wait_linearizable().await?;
         }
         let request = Arc::new(request);
         let result = async {
@@ -303,7 +303,7 @@ impl Service {
     ) -> Result<(rpc::TxnResponse, Permit), Status> {
         let slow = SlowRead::begin(self.0.options.slow_read);
         if !validate::is_serializable(&request) {
-            self.0.read_index().await?;
+            self.0.wait_linearizable().await?;
         }
         let request = Arc::new(request);
         let result = async {
@@ -349,7 +349,7 @@ impl Service {
         let mut reads = self.estimate(&flow, request, cost).await?;
         if reads.memory_bytes > EITHER_BRANCH_BYTES_MAX {
             // A rejection must not rest on stale data, nor reveal a forbidden compare's result.
-            Box::pin(self.0.read_index()).await?;
+            Box::pin(self.0.wait_linearizable()).await?;
             Box::pin(self.0.permit_operations(&client.credentials, request)).await?;
             let taken = Box::pin(self.taken_branches(&flow, request)).await?;
             reads = self.estimate(&flow, &taken, cost).await?;
@@ -394,7 +394,7 @@ impl Service {
         txn: &rpc::TxnRequest,
     ) -> Result<(), Error> {
         let Some(leases) = self.0.node.lease_reader() else { return Ok(()) };
-        self.0.read_index().await?;
+        self.0.wait_linearizable().await?;
         if self.0.node.alarms().iter().any(|raised| raised.alarm() == rpc::AlarmType::Corrupt) {
             return Err(Error::Corrupt);
         }
@@ -410,7 +410,7 @@ impl Service {
     async fn reject_if_full(&self, put: rpc::PutRequest) -> Result<(), Error> {
         self.0.check_size(&rpc::InternalRaftRequest { put: Some(put), ..Default::default() })?;
         // This member's alarms may be stale; a rejection must not be.
-        self.0.read_index().await?;
+        self.0.wait_linearizable().await?;
         let kinds = self.0.node.alarms().into_iter().map(|raised| raised.alarm());
         // CORRUPT takes precedence, and apply reports it.
         if kinds.max() == Some(rpc::AlarmType::Nospace) { Err(Error::NoSpace) } else { Ok(()) }

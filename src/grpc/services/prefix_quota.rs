@@ -72,7 +72,7 @@ impl Service {
         (client, flow): (&Client, &Flow),
         txn: &rpc::TxnRequest,
     ) -> Result<QuotaPermit<'a>, Status> {
-        self.0.read_index().await?;
+        self.0.wait_linearizable().await?;
         // The error would reveal the usage, and the result of the compares.
         self.0.permit_operations(&client.credentials, txn).await?;
         quotas.wait_for_count().await;

@@ -216,7 +216,7 @@ impl StoreIo<State> for Ports {
             RepairEffect::MarkDiverged(_) => {
                 self.is_marked = self.bug != Some(Bug::DivergenceNotMarked)
             }
-            RepairEffect::MarkUnverified(_) | RepairEffect::ReleaseQuarantine => {}
+            RepairEffect::MarkUnverified(_) | RepairEffect::MarkOldFilesRedundant => {}
             call => self.calls.push(PeerCall::Repair(Box::new(call))),
         }
     }

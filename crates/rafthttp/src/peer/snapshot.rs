@@ -167,6 +167,6 @@ async fn make(
     let mut head = BytesMut::new();
     Encoder::message().encode(&message, &mut head);
     drop(message);
-    snapshot_stream::pour(head.freeze(), database, &chunks).await?;
+    snapshot_stream::write_chunks(head.freeze(), database, &chunks).await?;
     Ok(chunks)
 }

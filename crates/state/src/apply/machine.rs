@@ -242,7 +242,7 @@ impl Machine {
         self.backend.0.failure().is_some() && self.bad_page().is_none()
     }
 
-    /// Damage that a reader has met. Entries are applied until one needs what is damaged.
+    /// A bad page that a reader has met. Entries are applied until one needs that page.
     pub fn bad_page(&self) -> Option<BackendError> {
         self.backend.0.flaw()
     }

@@ -64,7 +64,7 @@ pub enum RepairEffect<F> {
     /// moves its files to `member/aside`.
     Quarantine(StoreLoss),
     /// Allow the quarantined files to be deleted: they hold no write that the new store lacks.
-    ReleaseQuarantine,
+    MarkOldFilesRedundant,
     /// Record on the disk that the store is wrong, so that no restart serves it.
     MarkDiverged(String),
     /// Record the donor of an unverified copy on the disk, or remove the record.

@@ -329,7 +329,7 @@ impl<F> Repair<F> {
         let Progress { loss, is_same_history, .. } = std::mem::take(&mut self.progress);
         let Some((loss, since)) = loss else { return };
         if is_same_history && loss.cause != LossCause::OtherHistory {
-            self.effects.push(RepairEffect::ReleaseQuarantine);
+            self.effects.push(RepairEffect::MarkOldFilesRedundant);
         }
         let (index, took) = (facts.applied_index, facts.now - since);
         tracing::info!(index, ?took, "exchanged the store: clients are served again");

@@ -78,7 +78,7 @@ fn event(word: &str, facts: &mut RepairFacts, repair: &mut Repair<()>) -> Option
 fn name(effect: &RepairEffect<()>) -> String {
     match effect {
         RepairEffect::Quarantine(loss) => format!("quarantine={:?}", loss.cause),
-        RepairEffect::ReleaseQuarantine => "release".to_owned(),
+        RepairEffect::MarkOldFilesRedundant => "release".to_owned(),
         RepairEffect::MarkDiverged(_) => "mark".to_owned(),
         RepairEffect::MarkUnverified(Some(donor)) => format!("unverified={donor}"),
         RepairEffect::MarkUnverified(None) => "verified".to_owned(),

@@ -156,7 +156,7 @@ impl Worker {
     pub fn run(mut self) {
         // The system may refuse; then it competes like others.
         let _ = rustix::process::nice(NICE);
-        let patient = self.clock.now() + COMPACTION_WAIT_AT_START;
+        let wait_until = self.clock.now() + COMPACTION_WAIT_AT_START;
         let (mut scrub_from, mut scrub_at) = (Bytes::new(), self.clock.now() + SCRUB_INTERVAL);
         loop {
             match (self.handle_requests(), self.host.status().has_store) {
@@ -173,7 +173,7 @@ impl Worker {
                 scrub_at = now + SCRUB_INTERVAL;
                 scrub_from = self.store.engine.now().scrub(&scrub_from, SCRUB_BYTES);
             }
-            let (_, cost) = self.next();
+            let (_, cost) = self.plan_checkpoint();
             let log_bytes = self.host.status().log_bytes;
             self.budget.earn(now, log_bytes, cost);
             let (inbox, mut rest) = (self.inbox.clone(), self.pace());
@@ -191,7 +191,7 @@ impl Worker {
             if !self.rest.is_over(now, log_bytes, is_awaited) {
                 continue;
             }
-            if !is_awaited && !self.hurry && now < patient && engine.is_compacting_at_start() {
+            if !is_awaited && !self.hurry && now < wait_until && engine.is_compacting_at_start() {
                 continue;
             }
             if self.waits_for_copy(now) && !is_awaited && !self.hurry {
@@ -312,8 +312,8 @@ impl Worker {
         self.host.status().lag_bytes >= CHECKPOINT_LAG_BYTES
     }
 
-    /// How the next one is written, and what of the budget that takes.
-    fn next(&self) -> (Way, u64) {
+    /// How the next checkpoint is written, and its cost in the write budget.
+    fn plan_checkpoint(&self) -> (Way, u64) {
         let checkpoint = &self.store.checkpoint;
         if !self.shrink.is_empty() {
             return (Way::Replace, 0);
@@ -333,7 +333,7 @@ impl Worker {
         let wanted = self.snaps.back().is_some_and(|snap| {
             self.store.checkpoint.index().is_none_or(|index| index < snap.index)
         });
-        let (way, cost) = self.next();
+        let (way, cost) = self.plan_checkpoint();
         // The WAL keeps its segments until the snapshot is written.
         let is_urgent = self.hurry || self.host.status().is_space_low && way == Way::Grow;
         let affordable = self.budget.affords(cost) || self.slows_writes();

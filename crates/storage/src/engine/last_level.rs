@@ -62,7 +62,7 @@ impl LastLevel {
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
         let Some(mut rows) = self.rows(key)? else { return Ok(None) };
         let found = self.next(&mut rows)?;
-        Ok(found.filter(|(found, _)| found == key).map(|(_, value)| own(value)))
+        Ok(found.filter(|(found, _)| found == key).map(|(_, value)| copy_out_of_page(value)))
     }
 
     /// None if the pages of these revisions, which ascend, seem to be in memory.
@@ -108,15 +108,15 @@ impl LastLevel {
     }
 }
 
-/// With bytes of its own, unless it is most of what it was read with anyway.
-pub(super) fn own(value: Bytes) -> Bytes {
+/// Copies a small value, which would otherwise keep its whole page in memory.
+pub(super) fn copy_out_of_page(value: Bytes) -> Bytes {
     match value.len() * SHARED_PART_MIN >= bbolt::PAGE_BYTES {
         true => value,
         false => Bytes::copy_from_slice(&value),
     }
 }
 
-/// The key right behind a revision's, as tables have them.
-pub(super) fn behind(last: &[u8]) -> Bytes {
+/// The smallest table key that is greater than this revision key.
+pub(super) fn key_after(last: &[u8]) -> Bytes {
     row_key(Bucket::Key as u8, &[last, &[0]].concat())
 }

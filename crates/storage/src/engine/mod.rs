@@ -134,7 +134,7 @@ struct EngineSnapshot {
     size_at_checkpoint_start: u64,
     /// The same for the state that is complete. Growth since then is not in the file yet.
     size_in_file: u64,
-    /// Of the newest batch.
+    /// The sequence number of the newest batch.
     number: u64,
     position: Position,
 }
@@ -184,12 +184,12 @@ struct Inner {
     db: Database,
     revisions: Keyspace,
     state: Keyspace,
-    seen: LiveSnapshots,
+    live_snapshots: LiveSnapshots,
     pins: PinCounters,
     /// Held to copy it, or to put another into its place; never across I/O or a caller's code.
-    now: RwLock<EngineSnapshot>,
+    current: RwLock<EngineSnapshot>,
     /// Held while a batch is added to the memtable, and while that is sealed. Taken before
-    /// `now`.
+    /// `current`.
     progress: Mutex<Progress>,
     /// The writer waits here for rows.
     work: Condvar,
@@ -206,7 +206,7 @@ struct Inner {
     /// See [`Backend::failure`]; readers take no lock for it.
     failure: OnceLock<BackendError>,
     /// See [`Backend::flaw`].
-    flaw: OnceLock<BackendError>,
+    bad_page: OnceLock<BackendError>,
     on_fatal: OnFatal,
 }
 
@@ -270,8 +270,8 @@ impl Inner {
     }
 
     /// A part of the last level cannot be read.
-    fn note_flaw(&self, flaw: &BackendError) {
-        self.flaw.get_or_init(|| flaw.clone());
+    fn record_bad_page(&self, error: &BackendError) {
+        self.bad_page.get_or_init(|| error.clone());
     }
 
     /// Calls into fjall, which may panic over what it finds.
@@ -312,13 +312,13 @@ impl Engine {
 
     fn start(dir: &Path, found: open::OnDisk, on_fatal: OnFatal) -> Result<Engine, EngineError> {
         let open::OnDisk { db, revisions, state, position, last_level, newest } = found;
-        let seen = LiveSnapshots::default();
+        let live_snapshots = LiveSnapshots::default();
         let now = EngineSnapshot {
             active: Arc::default(),
             sealed: None,
             removed: Arc::default(),
             checkpoint_tombstones: None,
-            tables: seen.take(&db, [&revisions, &state], |tables| tables),
+            tables: live_snapshots.take(&db, [&revisions, &state], |tables| tables),
             last_level: None,
             size_at_checkpoint_start: u64::MAX,
             size_in_file: u64::MAX,
@@ -330,9 +330,9 @@ impl Engine {
             db,
             revisions,
             state,
-            seen,
+            live_snapshots,
             pins: PinCounters::default(),
-            now: RwLock::new(now),
+            current: RwLock::new(now),
             progress: Mutex::default(),
             work: Condvar::new(),
             done: Condvar::new(),
@@ -341,7 +341,7 @@ impl Engine {
             newest,
             memtables_max: AtomicUsize::new(MEMTABLES_BYTES_MAX),
             failure: OnceLock::new(),
-            flaw: OnceLock::new(),
+            bad_page: OnceLock::new(),
             on_fatal,
         });
         let writer = std::thread::Builder::new()
@@ -361,7 +361,7 @@ impl Engine {
 
     /// Store revision of the newest batch; 0 when there is none.
     pub fn revision(&self) -> i64 {
-        self.shared.now.read().position.revision
+        self.shared.current.read().position.revision
     }
 
     /// Has the next open throw the engine away and start over.
@@ -393,7 +393,7 @@ impl Engine {
         // position says. A store without any revision begins at 1.
         let newest = main_revision(last).max(self.shared.newest).max(1);
         let needs = self.shared.needs.as_deref().unwrap_or_default();
-        *needs > *last || self.shared.now.read().position.revision > newest
+        *needs > *last || self.shared.current.read().position.revision > newest
     }
 
     /// Whether it has a revision that this last level would not cover.
@@ -408,7 +408,7 @@ impl Engine {
         let last = last_level.last().clone();
         let shared = &*self.shared;
         let before = {
-            let mut now = shared.now.write();
+            let mut now = shared.current.write();
             now.size_in_file = now.size_at_checkpoint_start;
             (now.checkpoint_tombstones.take(), now.last_level.replace(Arc::new(last_level)))
         };
@@ -419,12 +419,12 @@ impl Engine {
 
     /// The newest state of the file that the engine rests on.
     pub fn last_level(&self) -> Option<Arc<LastLevel>> {
-        self.shared.now.read().last_level.clone()
+        self.shared.current.read().last_level.clone()
     }
 
     /// Revisions that were taken out and that the file still has.
     pub fn removed_rows(&self) -> usize {
-        self.shared.now.read().removed_rows()
+        self.shared.current.read().removed_rows()
     }
 
     /// Whether a compaction that the start goes on with still takes out rows that the file would
@@ -432,7 +432,7 @@ impl Engine {
     pub fn is_compacting_at_start(&self) -> bool {
         let mark = |name| self.get(Bucket::Meta, name).ok().flatten();
         let may_go_on = {
-            let now = self.shared.now.read();
+            let now = self.shared.current.read();
             now.is_starting() && now.may_remove()
         };
         may_go_on && mark(SCHEDULED_COMPACTION) != mark(FINISHED_COMPACTION)
@@ -457,7 +457,7 @@ impl Engine {
     pub fn end(&self) -> Result<(), BackendError> {
         let in_memory = {
             let progress = self.shared.progress.lock();
-            progress.sealed_bytes + self.shared.now.read().active.bytes()
+            progress.sealed_bytes + self.shared.current.read().active.bytes()
         };
         if in_memory > LEFT_TO_LOG_BYTES_MAX {
             return self.close();
@@ -540,7 +540,7 @@ impl Backend for Engine {
         progress.lease_changes.record(&batch.ops);
         {
             // Readers go on: they look at no batch beyond the number that they see.
-            let now = shared.now.read();
+            let now = shared.current.read();
             for (bucket, key, value) in batch.ops {
                 // Revisions are only ever taken out by compactions.
                 let is_removed = bucket == Bucket::Key && value.is_none();
@@ -550,7 +550,7 @@ impl Backend for Engine {
         }
         shared.pins.record_submitted(bytes);
         let Batch { consistent_index, term, revision, size_bytes, .. } = batch;
-        let mut now = shared.now.write();
+        let mut now = shared.current.write();
         now.number += 1;
         now.position = Position { consistent_index, term, revision, size_bytes };
         if now.active.bytes() >= MEMTABLE_BYTES && progress.sealed_bytes == 0 {
@@ -564,7 +564,7 @@ impl Backend for Engine {
 
     fn flush(&self) -> Result<(), BackendError> {
         let mut progress = self.shared.progress.lock();
-        let target = self.shared.now.read().number;
+        let target = self.shared.current.read().number;
         loop {
             if let Some(reason) = &progress.failed {
                 return Err(BackendError(reason.clone()));
@@ -605,17 +605,17 @@ impl Backend for Engine {
     }
 
     fn flaw(&self) -> Option<BackendError> {
-        self.shared.flaw.get().cloned()
+        self.shared.bad_page.get().cloned()
     }
 
     fn file_bytes(&self, estimate: u64) -> u64 {
-        let now = self.shared.now.read();
+        let now = self.shared.current.read();
         let Some(last_level) = &now.last_level else { return estimate };
         last_level.bytes() + estimate.saturating_sub(now.size_in_file)
     }
 
     fn pin_growth_bytes(&self) -> u64 {
-        let now = self.shared.now.read();
+        let now = self.shared.current.read();
         now.last_level.as_ref().map_or(0, |last_level| last_level.pins().growth_bytes())
     }
 
@@ -624,15 +624,15 @@ impl Backend for Engine {
     }
 
     fn may_remove(&self) -> bool {
-        self.shared.now.read().may_remove()
+        self.shared.current.read().may_remove()
     }
 
     fn position(&self) -> (u64, u64) {
-        let position = self.shared.now.read().position;
+        let position = self.shared.current.read().position;
         (position.consistent_index, position.term)
     }
 
     fn size_bytes(&self) -> u64 {
-        self.shared.now.read().position.size_bytes
+        self.shared.current.read().position.size_bytes
     }
 }

@@ -71,7 +71,7 @@ fn limit_bytes(quota_bytes: u64, size_bytes: u64) -> u64 {
 pub(super) fn meter(view: &View) -> PinMeter {
     let engine = Arc::downgrade(&view.shared);
     let submitted_before = view.shared.pins.submitted_bytes.load(Relaxed);
-    let file = view.moment.last_level.as_ref().map(|last_level| last_level.pins().clone());
+    let file = view.snapshot.last_level.as_ref().map(|last_level| last_level.pins().clone());
     let file = file.map(|pins| (pins.churn(), pins));
     Arc::new(move || {
         let Some(engine) = engine.upgrade() else { return PinUsage::default() };
@@ -79,7 +79,7 @@ pub(super) fn meter(view: &View) -> PinMeter {
         let page_bytes = file.as_ref().map_or(0, |(before, pins)| pins.pinned_since(*before));
         let bytes = table_bytes.max(page_bytes);
 
-        let size_bytes = engine.now.read().position.size_bytes;
+        let size_bytes = engine.current.read().position.size_bytes;
         let fills_quota = bytes > limit_bytes(engine.pins.quota_bytes.load(Relaxed), size_bytes);
         let fills_disk =
             bytes > NEGLIGIBLE_BYTES && !space::has_room(&engine.dir, bytes, DISK_MARGINS);

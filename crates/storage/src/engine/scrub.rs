@@ -13,7 +13,7 @@ impl Engine {
             return Bytes::new();
         }
         let read = self.read_on(from, bytes);
-        read.inspect_err(|flaw| self.shared.note_flaw(flaw)).unwrap_or_default()
+        read.inspect_err(|error| self.shared.record_bad_page(error)).unwrap_or_default()
     }
 
     fn read_on(&self, from: &[u8], mut bytes: usize) -> Result<Bytes, BackendError> {

@@ -120,7 +120,7 @@ fn reads_its_writes_and_reopens() {
         }
         if i % 130 == 0 {
             engine.flush().unwrap();
-            let now = engine.shared.now.read();
+            let now = engine.shared.current.read();
             assert!(now.active.bytes() == 0 && now.sealed.is_none());
         }
     }
@@ -244,14 +244,14 @@ fn the_memtables_are_bounded() {
     for i in 1..=40 {
         engine.submit(batch(i, leases([(i.to_be_bytes().to_vec(), Some(value.clone()))])));
         let sealed = engine.shared.progress.lock().sealed_bytes;
-        assert!(sealed + engine.shared.now.read().active.bytes() <= MEMTABLES_BYTES_MAX);
+        assert!(sealed + engine.shared.current.read().active.bytes() <= MEMTABLES_BYTES_MAX);
     }
     assert_eq!(rows(&engine).len(), 40);
 }
 
 /// What a kill leaves after so many of the calls that put the newest rows into tables.
 fn half_written(engine: &Engine, calls: usize) {
-    let sealed = Sealed::new(&mut engine.shared.now.read().clone());
+    let sealed = Sealed::new(&mut engine.shared.current.read().clone());
     for (keyspace, rows) in &engine.shared.steps(&sealed)[..calls] {
         ingest(keyspace, rows).unwrap();
     }

@@ -1,6 +1,7 @@
-//! The engine as of one moment, for whoever reads all of it at leisure.
+//! Reads a snapshot of the engine. A row comes from the memtables, from fjall's tables, or
+//! from the database file, which the engine calls its last level.
 
-use super::last_level::{LastLevel, behind, own};
+use super::last_level::{LastLevel, copy_out_of_page, key_after};
 use super::live_snapshots::TableRows;
 use super::{
     Engine, EngineSnapshot, Inner, LeaseChanges, Memtable, RowKey, pin_limit, read_ahead, row_key,
@@ -22,12 +23,12 @@ const PREFETCHED_MIN: usize = 16;
 #[derive(Clone)]
 pub struct View {
     pub(super) shared: Arc<Inner>,
-    pub(super) moment: EngineSnapshot,
+    pub(super) snapshot: EngineSnapshot,
 }
 
 impl std::fmt::Debug for View {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("View").field("position", &self.moment.position).finish_non_exhaustive()
+        f.debug_struct("View").field("position", &self.snapshot.position).finish_non_exhaustive()
     }
 }
 
@@ -53,22 +54,22 @@ impl Engine {
         if let Some(reason) = &progress.failed {
             return Err(BackendError(reason.clone()));
         }
-        let mut now = self.shared.now.write();
-        let removed = std::mem::take(&mut now.removed);
-        match &now.checkpoint_tombstones {
+        let mut current = self.shared.current.write();
+        let removed = std::mem::take(&mut current.removed);
+        match &current.checkpoint_tombstones {
             // The state that was to be made without them never came.
             Some(checkpoint_tombstones) => removed.copy_to(checkpoint_tombstones),
-            None => now.checkpoint_tombstones = Some(removed),
+            None => current.checkpoint_tombstones = Some(removed),
         }
-        now.size_at_checkpoint_start = now.position.size_bytes;
+        current.size_at_checkpoint_start = current.position.size_bytes;
         Ok((
-            View { shared: self.shared.clone(), moment: now.clone() },
+            View { shared: self.shared.clone(), snapshot: current.clone() },
             progress.lease_changes.take(),
         ))
     }
 
     pub(super) fn view_now(&self) -> View {
-        View { shared: self.shared.clone(), moment: self.shared.now.read().clone() }
+        View { shared: self.shared.clone(), snapshot: self.shared.current.read().clone() }
     }
 }
 
@@ -93,45 +94,52 @@ impl View {
         let begin = row_key(bucket, from);
         let shared = self.shared.clone();
         if begin >= end {
-            return Rows { shared, memtables: Vec::new(), below: None, tables: None, next: None };
+            return Rows {
+                shared,
+                memtables: Vec::new(),
+                file_rows: None,
+                tables: None,
+                next: None,
+            };
         }
         let EngineSnapshot { active, sealed, removed, tables, number, last_level, .. } =
-            &self.moment;
+            &self.snapshot;
         let from = (bucket, Bytes::copy_from_slice(from));
-        let source = |memtable, from: &RowKey| Source::new(memtable, *number, from, to.clone());
+        let source =
+            |memtable, from: &RowKey| MemtableRows::new(memtable, *number, from, to.clone());
         let last_level = last_level.as_ref().filter(|_| bucket == Bucket::Key as u8);
         let last_level = last_level.filter(|last_level| last_level.covers(&from.1)).cloned();
         // What the last level covers it has alone, and all the rest lies behind.
         let (newer, begin) = match &last_level {
             Some(last_level) => {
-                let begin = behind(last_level.last());
+                let begin = key_after(last_level.last());
                 ((bucket, begin.slice(1..)), begin)
             }
             None => (from.clone(), begin),
         };
         let removed = [removed]
             .into_iter()
-            .chain(&self.moment.checkpoint_tombstones)
+            .chain(&self.snapshot.checkpoint_tombstones)
             .map(|table| source(table.clone(), &from));
         let memtables = self.position_rows(bucket).into_iter();
         let memtables = memtables.chain([active.clone()]).chain(sealed.clone());
         let memtables = removed.chain(memtables.map(|table| source(table, &newer))).collect();
         let tables = (begin < end).then(|| tables.range(bucket, begin..end));
-        let below = last_level.map(|level| {
+        let file_rows = last_level.map(|level| {
             let (from, rows, lends) = (Some(from.1), None, false);
-            Below { level, from, rows, to, lends }
+            LastLevelRows { level, from, rows, to, lends }
         });
-        Rows { shared, memtables, below, tables, next: None }
+        Rows { shared, memtables, file_rows, tables, next: None }
     }
 
     /// Rows of bucket Meta that no batch holds.
     fn position_rows(&self, bucket: u8) -> Option<Arc<Memtable>> {
-        if bucket != Bucket::Meta as u8 || self.moment.number == 0 {
+        if bucket != Bucket::Meta as u8 || self.snapshot.number == 0 {
             return None;
         }
         let memtable = Memtable::default();
-        for (key, value) in self.moment.position.rows() {
-            memtable.put(self.moment.number, key, value);
+        for (key, value) in self.snapshot.position.rows() {
+            memtable.put(self.snapshot.number, key, value);
         }
         Some(Arc::new(memtable))
     }
@@ -139,7 +147,7 @@ impl View {
     /// Revisions that were taken out since the last level's newest state, in their order.
     pub fn removed(&self) -> impl Iterator<Item = Bytes> + '_ {
         let rows = self
-            .moment
+            .snapshot
             .checkpoint_tombstones
             .iter()
             .flat_map(|checkpoint_tombstones| checkpoint_tombstones.rows());
@@ -148,18 +156,18 @@ impl View {
 
     /// The raft index that the rows have reached.
     pub fn consistent_index(&self) -> u64 {
-        self.moment.position.consistent_index
+        self.snapshot.position.consistent_index
     }
 }
 
 impl RowReader for View {
     fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
-        let (bucket, number) = (bucket as u8, self.moment.number);
+        let (bucket, number) = (bucket as u8, self.snapshot.number);
         let row = (bucket, Bytes::copy_from_slice(key));
-        let EngineSnapshot { active, sealed, removed, tables, last_level, .. } = &self.moment;
+        let EngineSnapshot { active, sealed, removed, tables, last_level, .. } = &self.snapshot;
         let position = self.position_rows(bucket);
         let memtables =
-            [removed].into_iter().chain(&self.moment.checkpoint_tombstones).chain(&position);
+            [removed].into_iter().chain(&self.snapshot.checkpoint_tombstones).chain(&position);
         let mut memtables = memtables.chain([active]).chain(sealed);
         if let Some(value) = memtables.find_map(|memtable| memtable.get(number, &row)) {
             return Ok(value);
@@ -167,14 +175,14 @@ impl RowReader for View {
         if bucket == Bucket::Key as u8
             && let Some(last_level) = last_level.as_ref().filter(|level| level.covers(key))
         {
-            return last_level.get(key).inspect_err(|flaw| self.shared.note_flaw(flaw));
+            return last_level.get(key).inspect_err(|error| self.shared.record_bad_page(error));
         }
         let value = tables.get(bucket, &row_key(bucket, key));
         value.map_err(|error| self.shared.fatal("get", &error))
     }
 
     fn revisions(&self, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, BackendError> {
-        let last_level = self.moment.last_level.as_ref().filter(|_| keys.len() >= PREFETCHED_MIN);
+        let last_level = self.snapshot.last_level.as_ref().filter(|_| keys.len() >= PREFETCHED_MIN);
         let prefetcher = last_level.and_then(|last_level| last_level.prefetcher(keys));
         let mut rows = Vec::with_capacity(keys.len());
         for part in keys.chunks(PREFETCHED_MAX) {
@@ -209,17 +217,17 @@ impl RowReader for View {
 }
 
 /// Rows in a memtable, one ahead.
-struct Source {
+struct MemtableRows {
     memtable: Arc<Memtable>,
     number: u64,
     to: Option<Bytes>,
     next: Option<(RowKey, Option<Bytes>)>,
 }
 
-impl Source {
-    fn new(memtable: Arc<Memtable>, number: u64, from: &RowKey, to: Option<Bytes>) -> Source {
+impl MemtableRows {
+    fn new(memtable: Arc<Memtable>, number: u64, from: &RowKey, to: Option<Bytes>) -> MemtableRows {
         let next = memtable.next(number, Bound::Included(from));
-        let mut source = Source { memtable, number, to, next };
+        let mut source = MemtableRows { memtable, number, to, next };
         source.end(from.0);
         source
     }
@@ -243,7 +251,7 @@ impl Source {
 }
 
 /// Rows of the last level, which lie before all that tables have.
-struct Below {
+struct LastLevelRows {
     level: Arc<LastLevel>,
     /// Where they begin, until the first is read.
     from: Option<Bytes>,
@@ -253,7 +261,7 @@ struct Below {
     lends: bool,
 }
 
-impl Below {
+impl LastLevelRows {
     fn next(&mut self) -> Result<Option<(Bytes, Bytes)>, BackendError> {
         if let Some(from) = self.from.take() {
             self.rows = self.level.rows(&from)?;
@@ -261,7 +269,7 @@ impl Below {
         let Some(rows) = &mut self.rows else { return Ok(None) };
         let row = self.level.next(rows)?;
         let row = row.filter(|(key, _)| self.to.as_ref().is_none_or(|to| key < to));
-        Ok(row.map(|(key, value)| (key, if self.lends { value } else { own(value) })))
+        Ok(row.map(|(key, value)| (key, if self.lends { value } else { copy_out_of_page(value) })))
     }
 }
 
@@ -269,8 +277,8 @@ impl Below {
 pub struct Rows {
     shared: Arc<Inner>,
     /// Newer ones first: what they have of a row hides what the others have.
-    memtables: Vec<Source>,
-    below: Option<Below>,
+    memtables: Vec<MemtableRows>,
+    file_rows: Option<LastLevelRows>,
     tables: Option<TableRows>,
     /// The next row of either, if it was looked at.
     next: Option<(Bytes, Bytes)>,
@@ -279,8 +287,8 @@ pub struct Rows {
 impl Rows {
     /// Whoever takes the values drops them soon: they need no bytes of their own.
     pub fn lend(&mut self) {
-        if let Some(below) = &mut self.below {
-            below.lends = true;
+        if let Some(file_rows) = &mut self.file_rows {
+            file_rows.lends = true;
         }
     }
 
@@ -289,12 +297,12 @@ impl Rows {
         if self.next.is_some() {
             return Ok(());
         }
-        if let Some(below) = &mut self.below {
-            self.next = below.next().inspect_err(|flaw| self.shared.note_flaw(flaw))?;
+        if let Some(file_rows) = &mut self.file_rows {
+            self.next = file_rows.next().inspect_err(|error| self.shared.record_bad_page(error))?;
             if self.next.is_some() {
                 return Ok(());
             }
-            self.below = None;
+            self.file_rows = None;
         }
         let Some(row) = self.tables.as_mut().and_then(Iterator::next) else { return Ok(()) };
         let row = row.map_err(|error| self.shared.fatal("scan", &error))?;
@@ -312,7 +320,7 @@ impl Iterator for Rows {
             if let Err(error) = self.peek() {
                 return Some(Err(error));
             }
-            let first = self.memtables.iter().filter_map(Source::key).min();
+            let first = self.memtables.iter().filter_map(MemtableRows::key).min();
             let Some(first) = first else { return self.next.take().map(Ok) };
             if self.next.as_ref().is_some_and(|(key, _)| key < first) {
                 return self.next.take().map(Ok);

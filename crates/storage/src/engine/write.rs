@@ -5,7 +5,7 @@
 //! are beyond the position until the position says so, and which an open takes out again; then the
 //! state with the position. Revisions that a compaction has taken out leave the last level only.
 
-use super::last_level::behind;
+use super::last_level::key_after;
 use super::{
     EngineSnapshot, Inner, LAST_LEVEL_ROW, Memtable, PRIVATE, Position, Progress, row_key,
 };
@@ -77,14 +77,14 @@ impl Inner {
     pub(super) fn wait_for_capacity(&self, bytes: usize) -> MutexGuard<'_, Progress> {
         let (mut progress, mut stall) = (self.progress.lock(), None);
         loop {
-            let used = progress.sealed_bytes + self.now.read().active.bytes();
+            let used = progress.sealed_bytes + self.current.read().active.bytes();
             let is_full = used + bytes > self.memtables_max.load(Ordering::Relaxed);
             // A batch larger than all of the memory goes alone.
             if !is_full || used == 0 || progress.is_over() {
                 return progress;
             }
             let stall = stall.get_or_insert_with(|| WriteStall::begin(SystemClock.now()));
-            progress.wanted = progress.wanted.max(self.now.read().number);
+            progress.wanted = progress.wanted.max(self.current.read().number);
             self.work.notify_one();
             self.done.wait_for(&mut progress, write_stall::REPORT_INTERVAL);
             stall.report(SystemClock.now(), progress.lacks_space);
@@ -157,7 +157,7 @@ impl Inner {
                 return None;
             }
             let is_wanted = progress.wanted > progress.written;
-            if is_wanted || self.now.read().active.bytes() >= super::MEMTABLE_BYTES {
+            if is_wanted || self.current.read().active.bytes() >= super::MEMTABLE_BYTES {
                 break;
             }
             if self.work.wait_for(&mut progress, IDLE_LOOK_INTERVAL).timed_out() {
@@ -169,7 +169,7 @@ impl Inner {
                 let _ = MutexGuard::unlocked(&mut progress, || self.forget_tables());
             }
         }
-        let sealed = Sealed::new(&mut self.now.write());
+        let sealed = Sealed::new(&mut self.current.write());
         progress.sealed_bytes = sealed.rows.bytes();
         self.pins.record_sealed(&sealed.rows);
         Some(sealed)
@@ -177,11 +177,12 @@ impl Inner {
 
     /// Lets readers see the tables as they are now; if `written`, what was on its way is in them.
     pub(super) fn show_tables(&self, written: bool) {
-        let (before, sealed) = self.seen.take(&self.db, [&self.revisions, &self.state], |tables| {
-            let mut now = self.now.write();
-            let before = std::mem::replace(&mut now.tables, tables);
-            (before, if written { now.sealed.take() } else { None })
-        });
+        let (before, sealed) =
+            self.live_snapshots.take(&self.db, [&self.revisions, &self.state], |tables| {
+                let mut now = self.current.write();
+                let before = std::mem::replace(&mut now.tables, tables);
+                (before, if written { now.sealed.take() } else { None })
+            });
         // Perhaps the last to hold them: not under the lock.
         drop((before, sealed));
     }
@@ -206,7 +207,8 @@ impl Inner {
             }
             // fjall's threads may be at it, or have missed that there is something to do.
             let strategy = keyspace.config.compaction_strategy.clone();
-            let merged = keyspace.tree.compact(strategy, self.seen.oldest().saturating_sub(1));
+            let merged =
+                keyspace.tree.compact(strategy, self.live_snapshots.oldest().saturating_sub(1));
             merged.map_err(std::io::Error::other)?;
             std::thread::sleep(MERGE_LOOK_INTERVAL);
         }
@@ -215,7 +217,7 @@ impl Inner {
 
     /// What is written, in its order.
     pub(super) fn steps(&self, sealed: &Sealed) -> [(&Keyspace, Vec<Row>); 2] {
-        let last_level = self.now.read().last_level.clone();
+        let last_level = self.current.read().last_level.clone();
         let last = last_level.map_or_else(Bytes::new, |last_level| last_level.last().clone());
         let (mut revisions, mut state) = (Vec::new(), Vec::new());
         for ((bucket, key), value) in sealed.rows.rows() {
@@ -240,14 +242,13 @@ impl Inner {
 
     /// Removes the tables with nothing but revisions up to `last`, which the last level has.
     pub(super) fn drop_covered(&self, last: &[u8]) -> Result<(), BackendError> {
-        let (first, behind) = (row_key(Bucket::Key as u8, b""), behind(last));
+        let (first, end) = (row_key(Bucket::Key as u8, b""), key_after(last));
         let tree = &self.revisions.tree;
         // One has nothing but whose engine it is.
         if tree.table_count() <= 1 {
             return Ok(());
         }
-        let drop = || match tree.drop_range(&first[..]..&behind[..]).map_err(std::io::Error::other)
-        {
+        let drop = || match tree.drop_range(&first[..]..&end[..]).map_err(std::io::Error::other) {
             // No room for the new list of tables. They do no harm, and go with the next checkpoint.
             Err(error) if is_disk_full(&error) => Ok(()),
             dropped => dropped,
@@ -261,7 +262,7 @@ impl Inner {
     /// fjall keeps its lists of tables until it merges some, which never happens to these.
     fn forget_tables(&self) -> Result<(), BackendError> {
         let tree = &self.revisions.tree;
-        let (path, oldest) = (&tree.tree_config().path, self.seen.oldest());
+        let (path, oldest) = (&tree.tree_config().path, self.live_snapshots.oldest());
         let forget = || tree.get_version_history_lock().maintenance(path, oldest);
         self.guarded("forget", forget)
     }

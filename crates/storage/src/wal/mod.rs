@@ -145,7 +145,7 @@ fn io(path: &Path) -> impl FnOnce(std::io::Error) -> WalError + '_ {
 }
 
 /// The log itself is whole, and what was noted before stays true.
-fn warn_of_promise(error: &std::io::Error) {
+fn warn_of_watermark_error(error: &std::io::Error) {
     tracing::warn!(%error, "cannot note how far the log is synced: a cut would go unnoticed");
 }
 
@@ -331,12 +331,12 @@ impl Wal {
     /// From now on each sync is noted, and the log does not open again with less: see
     /// [`sync_watermark`]. For a log that was just opened, since all of that is synced.
     pub fn begin_promising(&mut self) {
-        self.watermark = WatermarkFile::begin(&self.dir, self.metadata, self.reach())
-            .inspect_err(warn_of_promise)
+        self.watermark = WatermarkFile::begin(&self.dir, self.metadata, self.end_position())
+            .inspect_err(warn_of_watermark_error)
             .ok();
     }
 
-    fn reach(&self) -> Reach {
+    fn end_position(&self) -> Reach {
         Reach { segment: self.tail.seq, offset: self.offset, index: self.sparse.read().last }
     }
 
@@ -470,10 +470,10 @@ impl Wal {
         }
         result?;
         (self.is_synced, self.commit_durable) = (true, self.state.commit);
-        if let Some(promise) = &self.watermark
-            && let Err(error) = promise.note(self.metadata, self.reach())
+        if let Some(watermark) = &self.watermark
+            && let Err(error) = watermark.note(self.metadata, self.end_position())
         {
-            warn_of_promise(&error);
+            warn_of_watermark_error(&error);
             self.watermark = None;
         }
         Ok(())

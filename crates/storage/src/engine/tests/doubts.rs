@@ -12,7 +12,7 @@ fn tables_are_never_exchanged_for_older_ones() {
     let last = revision(ROWS);
     std::thread::scope(|scope| {
         // Held up in the middle of the exchange, for as long as new tables take.
-        let now = shared.now.read();
+        let now = shared.current.read();
         scope.spawn(|| shared.show_tables(false));
         for index in 1..=ROWS {
             let row = (row_key(Bucket::Key as u8, &revision(index)), Some(Bytes::from("new")));

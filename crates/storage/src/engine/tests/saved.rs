@@ -35,7 +35,7 @@ fn parts_come_back_in_their_order_until_there_is_a_new_first_one() {
     let large = vec![7; 100_000];
     assert!(keep(&engine, true, 1, &[&large, b"b"]) > 100_000);
     // It counts only once the rows are in tables.
-    assert_eq!(engine.shared.now.read().active.bytes(), 0);
+    assert_eq!(engine.shared.current.read().active.bytes(), 0);
     keep(&engine, false, 2, &[]);
     assert_eq!(engine.keep_part(true, &mut || Piece::Void).unwrap(), 0);
     let parts = [(label(1), vec![Some(large.clone()), Some(b"b".to_vec())]), (label(2), vec![])];
