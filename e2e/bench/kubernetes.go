@@ -34,7 +34,7 @@ var (
 	regionDelays   = delay.Config{Peer: 15 * time.Millisecond}
 )
 
-// delayedNodes is the size of the cases with delays: 2,000 nodes by default.
+// delayedNodes is the size of the cases with delays, and of one without: 2,000 nodes by default.
 func delayedNodes(nodes int) int { return nodes * 2 / 5 }
 
 func delayedName(nodes int, delays delay.Config) string {
@@ -68,6 +68,8 @@ func kubernetesRows(nodes, seconds int) []row {
 		newRow(pacedName(nodes), 3, k8s.Config{Nodes: nodes, Pods: usualPods}, cpu, written, goal{"", p99, 10, absolute},
 			goal{"", contextSwitches, 20, absolute}),
 		{name: lowerBoundName(nodes), total: seconds, kubernetes: &k8s.Config{Nodes: nodes}, serverless: lowerBound, alone: true},
+		// On two cores the full load saturates etcd, whose larger batches then lower its CPU time per call.
+		newRow(pacedName(delayedNodes(nodes)), 3, k8s.Config{Nodes: delayedNodes(nodes), Pods: usualPods}),
 		newRow(pacedName(nodes/10), 3, k8s.Config{Nodes: nodes / 10, Pods: usualPods}, cpu, written),
 		delayed(slowDiskDelays, goal{"", p50, 18, absolute}, goal{"", p99, 40, absolute}),
 		delayed(zoneDelays, goal{"", p50, 0.75, ofEtcd}, goal{"", p99, 0.75, ofEtcd}),

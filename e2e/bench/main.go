@@ -80,7 +80,7 @@ func parse() (o options) {
 	flag.BoolVar(&o.goals, "goals", false, "the rows that have goals, beside etcd "+goalsEtcd+"; as root, half an hour a round")
 	flag.BoolVar(&o.list, "list", false, "print the names of all rows and stop")
 	flag.IntVar(&o.rounds, "rounds", 3, "alternating rounds")
-	flag.IntVar(&o.nodes, "nodes", defaultNodes, "Kubernetes nodes, at least 10; the second Kubernetes row has a tenth of them, and those with delays two fifths")
+	flag.IntVar(&o.nodes, "nodes", defaultNodes, "Kubernetes nodes, at least 10; other Kubernetes rows have two fifths or a tenth of them")
 	flag.IntVar(&o.seconds, "seconds", 60, "length of a Kubernetes row's measured phase, 0 for none of those rows")
 	flag.IntVar(&o.keys, "keys", 1_000_000, "keys in the restart row, 0 for none")
 	flag.IntVar(&o.kills, "kills", 10, "kills of the leader in a round of the failover row, 0 for none")
