@@ -15,6 +15,11 @@ const SMALL_BYTES: u64 = 1024 * 1024;
 /// grown by no more than this between two looks for so long.
 const QUIET_LOG_BYTES: u64 = 16 * 1024;
 const QUIET_AFTER: Duration = Duration::from_secs(1);
+/// After [`IDLE_AFTER`] without a checkpoint, this many small ones have no pause. A short burst of
+/// writes then reaches the file about as soon as in etcd, which commits every 100 ms (v3.5.17
+/// `server/mvcc/backend/backend.go` defaultBatchInterval). A steady load gets no more checkpoints.
+const BURST_CHECKPOINTS_MAX: u32 = 5;
+const IDLE_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub struct Rest {
@@ -31,6 +36,10 @@ pub struct Rest {
     /// The newest compaction that has ended, as of the last look.
     compacted: i64,
     is_next_short: bool,
+    /// When the last checkpoint ended.
+    checkpointed_at: Instant,
+    /// What is left of [`BURST_CHECKPOINTS_MAX`].
+    burst_left: u32,
 }
 
 impl Rest {
@@ -45,12 +54,20 @@ impl Rest {
             busy_at: now,
             compacted: 0,
             is_next_short: false,
+            checkpointed_at: now,
+            burst_left: BURST_CHECKPOINTS_MAX,
         }
     }
 
     /// Begins after a checkpoint of so many bytes.
     pub fn begin(&mut self, now: Instant, took: Duration, bytes: u64) {
-        let rest = took * REST_FACTOR;
+        let previous = std::mem::replace(&mut self.checkpointed_at, now);
+        if now.duration_since(previous) >= took + IDLE_AFTER {
+            self.burst_left = BURST_CHECKPOINTS_MAX;
+        }
+        let is_in_burst = self.burst_left > 0 && bytes <= SMALL_BYTES;
+        self.burst_left = self.burst_left.saturating_sub(1);
+        let rest = if is_in_burst { Duration::ZERO } else { took * REST_FACTOR };
         let short = rest.min(REST_AFTER_SMALL_MAX);
         let is_short = std::mem::take(&mut self.is_next_short) || bytes <= SMALL_BYTES;
         self.until = now + if is_short { short } else { rest };
@@ -101,7 +118,7 @@ mod tests {
         for (took, bytes, rest) in
             [(5 * MS, 24_576, 50 * MS), (400 * MS, 24_576, 300 * MS), (400 * MS, LARGE, 4_000 * MS)]
         {
-            let mut resting = Rest::new(start);
+            let mut resting = Rest { burst_left: 0, ..Rest::new(start) };
             resting.begin(start, took, bytes);
             let mut log_bytes = 0;
             let mut is_over = |at| {
@@ -111,6 +128,24 @@ mod tests {
             };
             assert!(!is_over(rest - MS) && is_over(rest));
         }
+    }
+
+    #[test]
+    fn only_the_first_small_checkpoints_after_an_idle_time_have_no_pause() {
+        let mut now = Instant::now();
+        let mut rest = Rest::new(now);
+        let mut has_pause = |after: Duration, bytes| {
+            now += after;
+            rest.begin(now, 30 * MS, bytes);
+            !rest.is_over(now + 100 * MS, 0, false)
+        };
+        // After a start, and again after an idle time.
+        for idle in [Duration::ZERO, 1_100 * MS] {
+            assert!(!has_pause(idle, 24_576));
+            let pauses = [(); 7].map(|()| has_pause(400 * MS, 24_576));
+            assert_eq!(pauses, [false, false, false, false, true, true, true]);
+        }
+        assert!(has_pause(1_100 * MS, LARGE));
     }
 
     #[test]
