@@ -17,6 +17,8 @@ var timedTests = []*regexp.Regexp{
 	// A fixed number of calls within a time limit.
 	regexp.MustCompile(`^TestCtlV3AuthCertCNWithWithConcurrentOperation$`),
 	regexp.MustCompile(`^TestEtcdHealthyWithTinySnapshotCatchupEntries$`),
+	// Each case has 10 s to start a cluster, and etcdctl more than 20 times.
+	regexp.MustCompile(`^TestKVGet$`),
 	// etcdctl has 200 ms to start and install its signal handler.
 	regexp.MustCompile(`^TestCtlV3(Elect|Lock)$`),
 	// The test closes the backup command's terminal when that exits, and fails unless it has read all output by then.
