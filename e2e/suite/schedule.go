@@ -19,6 +19,8 @@ var timedTests = []*regexp.Regexp{
 	regexp.MustCompile(`^TestEtcdHealthyWithTinySnapshotCatchupEntries$`),
 	// Each case has 10 s to start a cluster, and etcdctl more than 20 times.
 	regexp.MustCompile(`^TestKVGet$`),
+	// 100 curl processes have 3 s to open their streams.
+	regexp.MustCompile(`^Test(V3Curl|CurlV3)_MaxStreams_ReachLimit_.*_Medium$`),
 	// etcdctl has 200 ms to start and install its signal handler.
 	regexp.MustCompile(`^TestCtlV3(Elect|Lock)$`),
 	// The test closes the backup command's terminal when that exits, and fails unless it has read all output by then.
