@@ -34,11 +34,11 @@ var (
 	regionDelays   = delay.Config{Peer: 15 * time.Millisecond}
 )
 
-// delayedNodes is the size of the cases with delays, and of one without: 2,000 nodes by default.
-func delayedNodes(nodes int) int { return nodes * 2 / 5 }
+// mediumNodes is the size of the cases with delays, and of one without: 2,000 nodes by default.
+func mediumNodes(nodes int) int { return nodes * 2 / 5 }
 
 func delayedName(nodes int, delays delay.Config) string {
-	name := pacedName(delayedNodes(nodes))
+	name := pacedName(mediumNodes(nodes))
 	if delays.Fsync > 0 {
 		name += fmt.Sprintf(", fsync +%g ms", delays.Fsync.Seconds()*1000)
 	}
@@ -59,7 +59,7 @@ func kubernetesRows(nodes, seconds int) []row {
 		return k8s.Config{Nodes: nodes, Pods: pods, UnpacedCallers: k8s.DefaultCallers}
 	}
 	delayed := func(delays delay.Config, goals ...goal) row {
-		r := newRow(delayedName(nodes, delays), 3, k8s.Config{Nodes: delayedNodes(nodes), Pods: usualPods}, goals...)
+		r := newRow(delayedName(nodes, delays), 3, k8s.Config{Nodes: mediumNodes(nodes), Pods: usualPods}, goals...)
 		r.delays = delays
 		return r
 	}
@@ -69,7 +69,7 @@ func kubernetesRows(nodes, seconds int) []row {
 			goal{"", contextSwitches, 20, absolute}),
 		{name: lowerBoundName(nodes), total: seconds, kubernetes: &k8s.Config{Nodes: nodes}, serverless: lowerBound, alone: true},
 		// On two cores the full load saturates etcd, whose larger batches then lower its CPU time per call.
-		newRow(pacedName(delayedNodes(nodes)), 3, k8s.Config{Nodes: delayedNodes(nodes), Pods: usualPods}),
+		newRow(pacedName(mediumNodes(nodes)), 3, k8s.Config{Nodes: mediumNodes(nodes), Pods: usualPods}),
 		newRow(pacedName(nodes/10), 3, k8s.Config{Nodes: nodes / 10, Pods: usualPods}, cpu, written),
 		delayed(slowDiskDelays, goal{"", p50, 18, absolute}, goal{"", p99, 40, absolute}),
 		delayed(zoneDelays, goal{"", p50, 0.75, ofEtcd}, goal{"", p99, 0.75, ofEtcd}),

@@ -32,7 +32,7 @@ func memoryRows(nodes, seconds int) []row {
 	}
 	return []row{
 		newRow(kubernetesMemory, nodes, memoryWithCache, goal{"", anonymousMemory, 0.6, ofEtcd}),
-		newRow(smallestContainer, delayedNodes(nodes), smallestLimit),
+		newRow(smallestContainer, mediumNodes(nodes), smallestLimit),
 		{name: largeKeyRow, total: 1, own: largeKey, asked: true, goals: []goal{{"", peakMemory, 320, absolute}},
 			flags: []string{workload.LargeKeyFlag}, env: []string{"ETCD_MEMORY_LIMIT=256Mi"}},
 	}

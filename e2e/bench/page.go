@@ -46,7 +46,7 @@ const (
 
 var (
 	largeCluster    = pacedName(defaultNodes)
-	mediumCluster   = pacedName(delayedNodes(defaultNodes))
+	mediumCluster   = pacedName(mediumNodes(defaultNodes))
 	smallCluster    = pacedName(defaultNodes / 10)
 	slowDiskCluster = delayedName(defaultNodes, slowDiskDelays)
 	zonedCluster    = delayedName(defaultNodes, zoneDelays)
@@ -68,7 +68,7 @@ var sections = []section{
 		{"5,000 nodes: context switches per call", largeCluster, "", contextSwitches},
 		{"5,000 nodes: write p99", largeCluster, "", p99},
 		{"5,000 nodes: RSS", largeCluster, "", peakMemory},
-		cpuFigures[0],
+		mediumCPU,
 		{"500 nodes: CPU time per call", smallCluster, "", cpuPerThousand},
 		{"500 nodes: written to the device per call", smallCluster, "", devicePerThousand},
 		{"500 nodes: written by the processes per call", smallCluster, "", writtenPerThousand},
@@ -154,9 +154,9 @@ var sections = []section{
 	}},
 }
 
-// The page shows these groups whole.
+// The page always shows these figures.
 var (
-	cpuFigures    = []selection{{"2,000 nodes: CPU time per call", mediumCluster, "", cpuPerThousand}}
+	mediumCPU     = selection{"2,000 nodes: CPU time per call", mediumCluster, "", cpuPerThousand}
 	memoryFigures = []selection{
 		{"5,000 nodes: anonymous memory at the end", kubernetesMemory, "", anonymousMemory},
 		{"5,000 nodes: with the page cache", kubernetesMemory, "", groupMemory},
@@ -288,7 +288,7 @@ func render(r results) map[string]string {
 	leading := r.selected(headlines)
 	var page strings.Builder
 	page.WriteString(pageHead + r.table(leading))
-	if figures := r.selected(slices.Concat(cpuFigures, memoryFigures, maintenanceFigures)); len(figures) > 0 {
+	if figures := r.selected(slices.Concat([]selection{mediumCPU}, memoryFigures, maintenanceFigures)); len(figures) > 0 {
 		page.WriteString("\n## CPU, memory and requested maintenance\n\n" + r.table(figures))
 	}
 	var noBetter []comparison
