@@ -143,6 +143,9 @@ impl Kind {
     }
 }
 
+/// The offset of [`Header::overflow`] in a page.
+pub(super) const OVERFLOW_AT: usize = 12;
+
 /// A page's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
@@ -159,7 +162,7 @@ impl Header {
         }
         let flags = u16_at(page, 8);
         let kind = Kind::of(flags).ok_or_else(|| format!("is of unknown kind {flags:#x}"))?;
-        let (count, overflow) = (u16_at(page, 10), u32_at(page, 12));
+        let (count, overflow) = (u16_at(page, 10), u32_at(page, OVERFLOW_AT));
         Ok(Header { id: u64_at(page, 0), kind, count, overflow })
     }
 
@@ -168,7 +171,7 @@ impl Header {
         bytes[..8].copy_from_slice(&self.id.to_le_bytes());
         bytes[8..10].copy_from_slice(&self.kind.flag().to_le_bytes());
         bytes[10..12].copy_from_slice(&self.count.to_le_bytes());
-        bytes[12..].copy_from_slice(&self.overflow.to_le_bytes());
+        bytes[OVERFLOW_AT..].copy_from_slice(&self.overflow.to_le_bytes());
         bytes
     }
 }

@@ -1,7 +1,8 @@
 //! Reads what is left of a damaged file. Unlike a [`Walk`](crate::Walk) it goes on past a bad page,
 //! and it corrects a page in which a single bit has flipped.
 
-use super::page::{Header, Kind, RowsPage, SUM_BYTES, is_sealed, parse_bucket, u32_at};
+use super::page::{Header, Kind, OVERFLOW_AT, RowsPage, SUM_BYTES};
+use super::page::{is_sealed, parse_bucket, u32_at, u64_at};
 use super::reader::{Bucket, Db, Item, LEVELS_MAX, RUN_BYTES_MAX, Seen};
 use super::source::{ReadAhead, Source};
 use super::{Error, Result};
@@ -22,13 +23,18 @@ pub enum Salvaged {
     Lost { error: Error, from: Option<Bytes>, to: Option<Bytes> },
 }
 
+/// The bits in which a run's checksum differs from that of its content.
+fn syndrome(run: &[u8]) -> Option<u32> {
+    let (data, seal) = run.split_last_chunk::<SUM_BYTES>()?;
+    Some(u32_at(seal, 0) ^ crc32c::crc32c(data))
+}
+
 /// Flips the one bit with which a run of pages matches its checksum, if there is one.
 ///
 /// The checksum tells one flipped bit from two for certain. Wider damage is mistaken for one bit
 /// with a probability of the run's bits in 2^31: 1 in 65,000 for a page of 4 KiB.
 fn correct_bit(run: &mut [u8]) -> bool {
-    let Some((data, seal)) = run.split_last_chunk_mut::<SUM_BYTES>() else { return false };
-    let syndrome = u32_at(seal, 0) ^ crc32c::crc32c(data);
+    let Some(syndrome) = syndrome(run) else { return false };
     if syndrome.count_ones() == 1 {
         // The bit is in the checksum itself.
         return true;
@@ -36,12 +42,12 @@ fn correct_bit(run: &mut [u8]) -> bool {
     // The syndrome of the last bit is the polynomial, and each earlier one's is a step further.
     let step = |syndrome: &u32| Some(syndrome >> 1 ^ (POLYNOMIAL * (syndrome & 1)));
     let syndromes = std::iter::successors(Some(POLYNOMIAL), step);
-    let bits = data.len() * 8;
+    let bits = (run.len() - SUM_BYTES) * 8;
     let Some(distance) = syndromes.take(bits).position(|found| found == syndrome) else {
         return false;
     };
     let bit = bits - 1 - distance;
-    data[bit / 8] ^= 1 << (bit % 8);
+    run[bit / 8] ^= 1 << (bit % 8);
     true
 }
 
@@ -87,19 +93,39 @@ impl<S: Source> Db<S> {
             let header = Header::parse(&run).ok().filter(fits)?;
             RowsPage::parse(run.into(), &header).ok()
         };
-        // The flipped bit may be one of the run's length.
-        let overflow = u32_at(&self.raw_run(page, 1)?, 12);
-        let flips = std::iter::once(0).chain((0..u32::BITS).map(|bit| 1 << bit));
-        let counts = flips.map(|flip| u64::from(overflow ^ flip) + 1);
-        let corrected = counts.filter(|count| self.ends_sealed(page, *count)).find_map(|count| {
-            let mut run = self.raw_run(page, count)?;
-            correct_bit(&mut run).then(|| parse(run, count))?
-        });
-        if let Some(node) = corrected {
+        let first = self.raw_run(page, 1)?;
+        // No single bit mends such an ID, and the length beside it is arbitrary.
+        if (u64_at(&first, 0) ^ page).count_ones() > 1 {
+            return None;
+        }
+        let overflow = u32_at(&first, OVERFLOW_AT);
+        if let Some((run, count)) = self.corrected_run(page, overflow)
+            && let Some(node) = parse(run, count)
+        {
             return Some((node, true));
         }
         let count = u64::from(overflow) + 1;
         Some((parse(self.raw_run(page, count)?, count)?, false))
+    }
+
+    /// The run that starts at `page` with one bit corrected, and its length in pages. `overflow` is
+    /// what its header says, and may itself have the flipped bit.
+    fn corrected_run(&self, page: u64, overflow: u32) -> Option<(Vec<u8>, u64)> {
+        let flipped = (0..u32::BITS).map(|bit| overflow ^ 1 << bit);
+        let mut candidates = Vec::from_iter(flipped.chain([overflow]));
+        // Only the shortest that ends with a checksum is read: longer ones end in other runs.
+        candidates.sort_unstable();
+        let actual =
+            candidates.into_iter().find(|it| self.ends_sealed(page, u64::from(*it) + 1))?;
+        let count = u64::from(actual) + 1;
+        let mut run = self.raw_run(page, count)?;
+        let is_corrected = if actual == overflow {
+            correct_bit(&mut run)
+        } else {
+            run[OVERFLOW_AT..][..4].copy_from_slice(&actual.to_le_bytes());
+            syndrome(&run) == Some(0)
+        };
+        is_corrected.then_some((run, count))
     }
 }
 
@@ -186,6 +212,7 @@ impl<S: Source, E> SalvageWalk<'_, S, E> {
 mod tests {
     use super::*;
     use crate::{PAGE_BYTES, testing};
+    use std::cell::Cell;
 
     /// A file whose bucket has a branch and three leaves, of which the first has two pages.
     fn file() -> (Vec<u8>, testing::Rows) {
@@ -239,5 +266,42 @@ mod tests {
         let mut zeroed = file;
         zeroed[2 * PAGE_BYTES..3 * PAGE_BYTES].fill(0);
         assert_eq!(salvage(zeroed, &intact), (rows[2..].to_vec(), [0, 0, 1]));
+    }
+
+    /// A file that counts the bytes that are read from it.
+    struct CountedFile(Bytes, Cell<usize>);
+
+    impl Source for CountedFile {
+        fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> std::io::Result<()> {
+            self.1.set(self.1.get() + buf.len());
+            self.0.read_exact_at(buf, offset)
+        }
+
+        fn len(&self) -> std::io::Result<u64> {
+            Source::len(&self.0)
+        }
+    }
+
+    #[test]
+    fn the_cost_of_a_damaged_page_does_not_grow_with_the_file() {
+        let rows = (0..2_100u32).map(|n| (n.to_be_bytes().to_vec(), vec![7; 1_500])).collect();
+        let file = testing::file(1, &[("key", rows)]);
+        type Damage = fn(&mut [u8]);
+        let damages: [(&str, Damage, _); 5] = [
+            ("zeroed", |page| page.fill(0), None),
+            ("zeroed but for its header", |page| page[16..].fill(0), None),
+            ("two bits of a value", |page| page[500] ^= 3, Some(false)),
+            ("a high bit of the length", |page| page[13] ^= 4, Some(true)),
+            ("the length and the ID", |page| page[7..14].fill(3), None),
+        ];
+        for (name, damage, is_corrected) in damages {
+            let mut file = file.clone();
+            damage(&mut file[2 * PAGE_BYTES..3 * PAGE_BYTES]);
+            let db = Db::open(CountedFile(file.into(), Cell::new(0))).unwrap();
+            db.source().1.set(0);
+            assert_eq!(db.damaged_page(2).map(|page| page.1), is_corrected, "{name}");
+            let pages_read = db.source().1.get() / PAGE_BYTES;
+            assert!(pages_read < 10, "{name}: read {pages_read} pages");
+        }
     }
 }
