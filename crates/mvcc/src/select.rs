@@ -187,12 +187,12 @@ impl Contents {
         changes: &[Change],
     ) -> Result<rpc::RangeResponse, BackendError> {
         let Selected { mut versions, current, more, count, is_plain, .. } = selected;
-        let fresh = |revision| row_in_open_txn(changes, current, revision);
+        let uncommitted = |revision| row_in_open_txn(changes, current, revision);
         let response =
             |kvs, more| rpc::RangeResponse { header: Some(header(current)), kvs, more, count };
         let (len, bytes) = (versions.len(), versions.bytes());
         if is_plain && bytes <= WHOLE_BYTES_MAX {
-            let rows = self.rows(&*self.backend, &versions.take_all(), len, fresh)?;
+            let rows = self.rows(&*self.backend, &versions.take_all(), len, uncommitted)?;
             return Ok(response(rows, more));
         }
         let plan = Plan::of(request);
@@ -200,7 +200,7 @@ impl Contents {
             .then(|| ValueSorter::new(&versions, order(request) == SortOrder::Descend, plan.limit));
         let batches = std::iter::from_fn(|| {
             let batch = versions.take(READ_AT_A_TIME, READ_BYTES_MAX);
-            (!batch.is_empty()).then(|| self.rows(&*self.backend, &batch, len, fresh))
+            (!batch.is_empty()).then(|| self.rows(&*self.backend, &batch, len, uncommitted))
         });
         if let Some(mut sorter) = sorter {
             let (min, max) = (request.min_create_revision, request.max_create_revision);

@@ -313,7 +313,7 @@ impl Engine {
     fn start(dir: &Path, found: open::OnDisk, on_fatal: OnFatal) -> Result<Engine, EngineError> {
         let open::OnDisk { db, revisions, state, position, last_level, newest } = found;
         let live_snapshots = LiveSnapshots::default();
-        let now = EngineSnapshot {
+        let snapshot = EngineSnapshot {
             active: Arc::default(),
             sealed: None,
             removed: Arc::default(),
@@ -332,7 +332,7 @@ impl Engine {
             state,
             live_snapshots,
             pins: PinCounters::default(),
-            current: RwLock::new(now),
+            current: RwLock::new(snapshot),
             progress: Mutex::default(),
             work: Condvar::new(),
             done: Condvar::new(),
@@ -408,9 +408,12 @@ impl Engine {
         let last = last_level.last().clone();
         let shared = &*self.shared;
         let before = {
-            let mut now = shared.current.write();
-            now.size_in_file = now.size_at_checkpoint_start;
-            (now.checkpoint_tombstones.take(), now.last_level.replace(Arc::new(last_level)))
+            let mut snapshot = shared.current.write();
+            snapshot.size_in_file = snapshot.size_at_checkpoint_start;
+            (
+                snapshot.checkpoint_tombstones.take(),
+                snapshot.last_level.replace(Arc::new(last_level)),
+            )
         };
         // Perhaps the last to hold them: not under the lock.
         drop(before);
@@ -432,8 +435,8 @@ impl Engine {
     pub fn is_compacting_at_start(&self) -> bool {
         let mark = |name| self.get(Bucket::Meta, name).ok().flatten();
         let may_go_on = {
-            let now = self.shared.current.read();
-            now.is_starting() && now.may_remove()
+            let snapshot = self.shared.current.read();
+            snapshot.is_starting() && snapshot.may_remove()
         };
         may_go_on && mark(SCHEDULED_COMPACTION) != mark(FINISHED_COMPACTION)
     }
@@ -540,20 +543,20 @@ impl Backend for Engine {
         progress.lease_changes.record(&batch.ops);
         {
             // Readers go on: they look at no batch beyond the number that they see.
-            let now = shared.current.read();
+            let snapshot = shared.current.read();
             for (bucket, key, value) in batch.ops {
                 // Revisions are only ever taken out by compactions.
                 let is_removed = bucket == Bucket::Key && value.is_none();
-                let memtable = if is_removed { &now.removed } else { &now.active };
-                memtable.put(now.number + 1, (bucket as u8, key), value);
+                let memtable = if is_removed { &snapshot.removed } else { &snapshot.active };
+                memtable.put(snapshot.number + 1, (bucket as u8, key), value);
             }
         }
         shared.pins.record_submitted(bytes);
         let Batch { consistent_index, term, revision, size_bytes, .. } = batch;
-        let mut now = shared.current.write();
-        now.number += 1;
-        now.position = Position { consistent_index, term, revision, size_bytes };
-        if now.active.bytes() >= MEMTABLE_BYTES && progress.sealed_bytes == 0 {
+        let mut snapshot = shared.current.write();
+        snapshot.number += 1;
+        snapshot.position = Position { consistent_index, term, revision, size_bytes };
+        if snapshot.active.bytes() >= MEMTABLE_BYTES && progress.sealed_bytes == 0 {
             shared.work.notify_one();
         }
     }
@@ -609,14 +612,14 @@ impl Backend for Engine {
     }
 
     fn file_bytes(&self, estimate: u64) -> u64 {
-        let now = self.shared.current.read();
-        let Some(last_level) = &now.last_level else { return estimate };
-        last_level.bytes() + estimate.saturating_sub(now.size_in_file)
+        let snapshot = self.shared.current.read();
+        let Some(last_level) = &snapshot.last_level else { return estimate };
+        last_level.bytes() + estimate.saturating_sub(snapshot.size_in_file)
     }
 
     fn pin_growth_bytes(&self) -> u64 {
-        let now = self.shared.current.read();
-        now.last_level.as_ref().map_or(0, |last_level| last_level.pins().growth_bytes())
+        let snapshot = self.shared.current.read();
+        snapshot.last_level.as_ref().map_or(0, |last_level| last_level.pins().growth_bytes())
     }
 
     fn set_quota(&self, bytes: u64) {

@@ -53,16 +53,16 @@ pub(super) struct Sealed {
 
 impl Sealed {
     /// Puts an empty memtable into the place of the active one.
-    pub(super) fn new(now: &mut EngineSnapshot) -> Sealed {
-        let rows = std::mem::take(&mut now.active);
-        now.sealed = Some(rows.clone());
-        let EngineSnapshot { number, position, .. } = *now;
-        let sealed = Sealed { rows, number, position, is_compacting: now.removed_rows() > 0 };
+    pub(super) fn new(snapshot: &mut EngineSnapshot) -> Sealed {
+        let rows = std::mem::take(&mut snapshot.active);
+        snapshot.sealed = Some(rows.clone());
+        let EngineSnapshot { number, position, .. } = *snapshot;
+        let sealed = Sealed { rows, number, position, is_compacting: snapshot.removed_rows() > 0 };
         let finished = (Bucket::Meta as u8, Bytes::from_static(FINISHED_COMPACTION));
         if sealed.is_compacting
             && let Some(mark) = sealed.rows.get(number, &finished)
         {
-            now.active.put(number, finished, mark);
+            snapshot.active.put(number, finished, mark);
         }
         sealed
     }
@@ -179,9 +179,9 @@ impl Inner {
     pub(super) fn show_tables(&self, written: bool) {
         let (before, sealed) =
             self.live_snapshots.take(&self.db, [&self.revisions, &self.state], |tables| {
-                let mut now = self.current.write();
-                let before = std::mem::replace(&mut now.tables, tables);
-                (before, if written { now.sealed.take() } else { None })
+                let mut snapshot = self.current.write();
+                let before = std::mem::replace(&mut snapshot.tables, tables);
+                (before, if written { snapshot.sealed.take() } else { None })
             });
         // Perhaps the last to hold them: not under the lock.
         drop((before, sealed));
