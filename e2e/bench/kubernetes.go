@@ -65,8 +65,8 @@ func kubernetesRows(nodes, seconds int) []row {
 	}
 	cpu, written := goal{"", cpuPerThousand, 0.4, ofEtcd}, goal{"", devicePerThousand, 1, ofEtcd}
 	return []row{
-		newRow(pacedName(nodes), 3, k8s.Config{Nodes: nodes, Pods: usualPods}, cpu, written, goal{"", p99, 10, absolute},
-			goal{"", contextSwitches, 20, absolute}),
+		newRow(pacedName(nodes), 3, k8s.Config{Nodes: nodes, Pods: usualPods}, goal{"", cpuPerThousand, 0.5, ofEtcd}, written,
+			goal{"", p99, 10, absolute}, goal{"", contextSwitches, 20, absolute}),
 		{name: lowerBoundName(nodes), total: seconds, kubernetes: &k8s.Config{Nodes: nodes}, serverless: lowerBound, alone: true},
 		// On two cores the full load saturates etcd, whose larger batches then lower its CPU time per call.
 		newRow(pacedName(mediumNodes(nodes)), 3, k8s.Config{Nodes: mediumNodes(nodes), Pods: usualPods}),

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -18,9 +19,22 @@ type mergedRun struct {
 // rowName is the row that a sample belongs to, also if it is of a further line.
 func (s sample) rowName() string { return cmp.Or(s.Of, s.Row) }
 
-// requireReference fails unless a run against this server may be merged: the page has one column for it.
+var patchNumber = regexp.MustCompile(`(\d+\.\d+)\.\d+$`)
+
+// withoutPatch turns "etcd 3.7.4" into "etcd 3.7".
+func withoutPatch(reference string) string { return patchNumber.ReplaceAllString(reference, "$1") }
+
+// referenceTitle names the other server of all runs: without its patch number, if they differ in it.
+func (r results) referenceTitle() string {
+	if slices.ContainsFunc(r.Merged, func(run mergedRun) bool { return run.Reference != r.Reference }) {
+		return withoutPatch(r.Reference)
+	}
+	return r.Reference
+}
+
+// requireReference fails unless a run against this server may be merged: the page has one column, for one minor version.
 func (r results) requireReference(reference string) {
-	if reference != r.Reference {
+	if withoutPatch(reference) != withoutPatch(r.Reference) {
 		step.Failf("--merge: the page compares with %s, and this run with %s", r.Reference, reference)
 	}
 }
@@ -113,7 +127,7 @@ func (r results) runTables() string {
 | Date | %s |
 | Rounds | %d |
 
-`, title, "`"+run.Commit+"`", run.Build, r.Reference, run.Hardware, "`"+strings.ReplaceAll(run.Command, "|", `\|`)+"`", run.Date, run.Rounds)
+`, title, "`"+run.Commit+"`", run.Build, run.Reference, run.Hardware, "`"+strings.ReplaceAll(run.Command, "|", `\|`)+"`", run.Date, run.Rounds)
 	}
 	return text.String()
 }

@@ -10,7 +10,7 @@ import (
 
 // resultsAt has each row with rusd's CPU time as given, and etcd's at 9.
 func resultsAt(commit string, cpu float64, rows ...string) results {
-	r := results{runInfo: runInfo{Commit: commit, Build: "build of " + commit}, Reference: "etcd"}
+	r := results{runInfo: runInfo{Commit: commit, Build: "build of " + commit, Reference: "etcd"}}
 	for _, row := range rows {
 		r.Samples = append(r.Samples, sample{Row: row, Server: rusdName, CPU: cpu}, sample{Row: row, Server: "etcd", CPU: 9},
 			sample{Row: "– line of " + commit, Of: row, Server: rusdName})
@@ -76,7 +76,7 @@ func TestHeadlinesAndTheRestAreTheWholePage(t *testing.T) {
 }
 
 func TestMergeRejectsAnotherReference(t *testing.T) {
-	if step.Try(func() { resultsAt("aaa", 1, lonePut).merge(results{Reference: "etcd 3.5"}) }) == nil {
+	if step.Try(func() { resultsAt("aaa", 1, lonePut).merge(results{runInfo: runInfo{Reference: "etcd 3.5"}}) }) == nil {
 		t.Error("it was merged")
 	}
 }
@@ -108,5 +108,25 @@ func TestMakeCommandQuotesArgumentsAndHidesPaths(t *testing.T) {
 	got := makeCommand([]string{"--root", "/a", "--binary", "/b/rusd", "-out=/c", "--run", "5,000 nodes$|fsync", "--merge"})
 	if want := `make bench ARGS="--binary PROGRAM -out=FILE --run '5,000 nodes\$\$|fsync' --merge"`; got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestMergeTakesANewerPatchReleaseOfEtcd(t *testing.T) {
+	against := func(reference string, r results) results {
+		r.Reference, r.Samples[1].Server = reference, reference
+		return r
+	}
+	older := against("etcd 3.7.4", resultsAt("aaa", 1, lonePut))
+	page := render(older.merge(against("etcd 3.7.5", resultsAt("bbb", 2, manyPuts))))[pageFile]
+	for _, want := range []string{
+		"| Measure | rusd | etcd 3.7 |", "| 1 ms | 9 ms | Run 1", "| 2 ms | 9 ms | Run 2",
+		"| Compared with | etcd 3.7.4 |", "| Compared with | etcd 3.7.5 |",
+	} {
+		if !strings.Contains(page, want) {
+			t.Errorf("the page lacks %q:\n%s", want, page)
+		}
+	}
+	if step.Try(func() { older.requireReference("etcd 3.6.18") }) == nil {
+		t.Error("another minor version was accepted")
 	}
 }

@@ -247,7 +247,8 @@ func rounded(value float64) string {
 // compare reports false unless both servers have the figure.
 func (r results) compare(label string, line sample, c column) (comparison, bool) {
 	row := line.rowName()
-	both := comparison{label, c.head, c.figure(r.Samples, line, rusdName), c.figure(r.Samples, line, r.Reference), row, r.runLabel(row)}
+	reference := r.runs()[r.runIndex(row)].Reference
+	both := comparison{label, c.head, c.figure(r.Samples, line, rusdName), c.figure(r.Samples, line, reference), row, r.runLabel(row)}
 	return both, both.rusd > 0 && both.reference > 0
 }
 
@@ -304,7 +305,7 @@ func render(r results) map[string]string {
 		page.WriteString("\n")
 	}
 	page.WriteString(r.overhead() + r.method())
-	return map[string]string{pageFile: page.String(), assetsDir + "/summary.svg": chart(r.Reference, leading)}
+	return map[string]string{pageFile: page.String(), assetsDir + "/summary.svg": chart(r.referenceTitle(), leading)}
 }
 
 const pageHead = `# Benchmarks
@@ -334,7 +335,7 @@ The cases whose names begin with "memory:" measure that.
 }
 
 func (r results) table(figures []comparison) string {
-	text := r.tableHead("Measure", rusdName, r.Reference)
+	text := r.tableHead("Measure", rusdName, r.referenceTitle())
 	for _, c := range figures {
 		rusd, reference := c.texts()
 		text += fmt.Sprintf("| %s | %s | %s |%s\n", c.label, rusd, reference, r.runCell(c.row))

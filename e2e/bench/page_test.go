@@ -35,7 +35,7 @@ func TestPageSelectsExistingRowsAndChartsOnlyCosts(t *testing.T) {
 }
 
 func TestPageMovesLossesAndTiesToTheirOwnSection(t *testing.T) {
-	page := render(results{Reference: "etcd", Samples: []sample{
+	page := render(results{runInfo: runInfo{Reference: "etcd"}, Samples: []sample{
 		{Row: lonePut, Server: rusdName, Rate: 1020, P99: 3, CPU: 0.2},
 		{Row: lonePut, Server: "etcd", Rate: 1000, P99: 2, CPU: 0.4},
 	}})[pageFile]

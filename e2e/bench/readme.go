@@ -27,7 +27,7 @@ func (r results) readmeHeadline() string {
 	return fmt.Sprintf("Under the synthetic load of 2,000 Kubernetes nodes, with 8 ms added to each fsync, the median write takes\n"+
 		"%s, and three members together need %s of CPU time per call.\n"+
 		"That is %s of `%s` (%s) against %s, on %s, which also run the load; see the\n[method](docs/benchmarks.md#method).\n",
-		both(figures[0]), both(figures[1]), rounds, run.Commit, run.Build, r.Reference, run.Hardware)
+		both(figures[0]), both(figures[1]), rounds, run.Commit, run.Build, run.Reference, run.Hardware)
 }
 
 // publishInRepository writes the page in docs, and the README's figures.

@@ -32,14 +32,15 @@ type runInfo struct {
 	Hardware string `json:"hardware"`
 	Date     string `json:"date"`
 	Rounds   int    `json:"rounds"`
+	// Reference is the name of the other server's samples, such as "etcd 3.7.4".
+	Reference string `json:"reference"`
 }
 
 // results is the data file: one run, and the later runs that were merged into it.
 type results struct {
 	// runInfo describes the rows that no merged run lists.
 	runInfo
-	Reference string      `json:"reference"`
-	Merged    []mergedRun `json:"merged,omitempty"`
+	Merged []mergedRun `json:"merged,omitempty"`
 	// Provenance explains results that this program did not write itself.
 	Provenance string   `json:"provenance,omitempty"`
 	Samples    []sample `json:"samples"`
@@ -56,9 +57,9 @@ func describeRun(o options, reference string, samples []sample) results {
 	case o.quick:
 		build = "`cargo build --release`; a `--quick` run, whose numbers mean nothing"
 	}
-	return results{Reference: reference, Samples: samples, runInfo: runInfo{
+	return results{Samples: samples, runInfo: runInfo{
 		Commit: cmp.Or(o.commit, "unknown"), Build: build, Command: makeCommand(os.Args[1:]),
-		Hardware: hardware(), Date: time.Now().UTC().Format(time.DateOnly), Rounds: o.rounds,
+		Hardware: hardware(), Date: time.Now().UTC().Format(time.DateOnly), Rounds: o.rounds, Reference: reference,
 	}}
 }
 
@@ -108,6 +109,10 @@ func hardware() string {
 
 func loadResults(dir string) (r results) {
 	step.Mustf(json.Unmarshal(step.Get(fs.ReadFile(os.DirFS(dir), resultsFile)), &r), "%s", resultsFile)
+	for i, run := range r.Merged {
+		// Older files name one reference for all runs.
+		r.Merged[i].Reference = cmp.Or(run.Reference, r.Reference)
+	}
 	return r
 }
 
