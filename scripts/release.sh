@@ -4,8 +4,11 @@
 # (profile-guided optimisation). That counts most at a moderate load, where each request finds its code
 # gone from the processor's caches: what is hot then lies together. The C library is linked into the
 # program, so that it starts on every Linux; names it then looks up itself (crates/transport).
-# usage: scripts/release.sh
+# usage: scripts/release.sh [--reuse-profile]
+# --reuse-profile skips the first build and the load, and takes what the last run has learned. That suits
+# a small change: functions whose control flow has changed since then are compiled without a profile.
 set -euo pipefail
+[[ $# == 0 || $* == --reuse-profile ]] || { echo "usage: scripts/release.sh [--reuse-profile]" >&2; exit 2; }
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 # shellcheck source=scripts/prerequisites.sh
@@ -78,6 +81,19 @@ load() {
   fi
 }
 
+build_with_profile() {
+  build learned "-Cprofile-use=$target/profile -Cllvm-args=-pgo-warn-missing-function=false"
+  cp "$built" "$target/rusd.new"
+  mv "$target/rusd.new" "$target/rusd"
+  log "built $target/rusd"
+}
+
+if (($#)); then
+  [[ -s $target/profile ]] || { log "there is no profile yet: run without --reuse-profile"; exit 1; }
+  build_with_profile
+  exit 0
+fi
+
 writes=(--val-size=256 --key-space-size=100000)
 
 log "first build, 1 of 3"
@@ -132,7 +148,4 @@ done
 "$profdata" merge -o "$target/profile" "$work/profile"
 
 log "second build, 3 of 3"
-build learned "-Cprofile-use=$target/profile -Cllvm-args=-pgo-warn-missing-function=false"
-cp "$built" "$target/rusd.new"
-mv "$target/rusd.new" "$target/rusd"
-log "built $target/rusd"
+build_with_profile
