@@ -6,7 +6,7 @@
 //!
 //! 1. Small reads and small writes take no memory from a pool, and are never rejected.
 //! 2. Other requests wait for a pool, by deficit round robin over clients and then prefixes.
-//! 3. A timer resets a response at its deadline, when it has stalled while others wait for its
+//! 3. A timer resets a response past its deadline, when it has stalled while others wait for its
 //!    memory, and when it pins too much storage.
 //! 4. Before all that, a large request waits for the memory to be received in (`upload.rs`).
 //!

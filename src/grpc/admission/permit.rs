@@ -81,8 +81,8 @@ impl Permit {
         }
     }
 
-    /// Ties the permit to a response, which the timer resets at `deadline`, or earlier if it stalls
-    /// or pins too much. The transport then drops the body, and with it the permit.
+    /// Ties the permit to a response, which the timer resets soon after `deadline`, or earlier if
+    /// it stalls or pins too much. The transport then drops the body, and with it the permit.
     pub fn guard<B>(
         self,
         response: Response<B>,

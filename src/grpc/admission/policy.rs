@@ -12,6 +12,9 @@ pub const MEMORY_WAIT_MAX: Duration = Duration::from_secs(4);
 /// Longest delay of a write, after which it goes ahead anyway. A cluster without a leader thus
 /// still returns etcd's usual error.
 pub const WRITE_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long after its deadline a response is reset. The client's own timer must come first:
+/// grpc-go reports a reset within a message as `Internal`, "unexpected EOF".
+const DEADLINE_GRACE: Duration = Duration::from_secs(2);
 /// A response stalled for this long gives way to waiters, before their own wait is over.
 const STALL_MAX: Duration = Duration::from_secs(3);
 /// The same for a snapshot, which is expensive to repeat.
@@ -262,7 +265,9 @@ impl Policy {
                     self.events.push((id, Event::Rejected(pool, now - since)));
                     self.release(id, now);
                 }
-                (Phase::Transferring { deadline: Some(deadline), .. }, _) if now >= deadline => {
+                (Phase::Transferring { deadline: Some(deadline), .. }, _)
+                    if now.saturating_duration_since(deadline) >= DEADLINE_GRACE =>
+                {
                     self.reset(id, ResetReason::Deadline);
                 }
                 _ => {}

@@ -191,7 +191,7 @@ impl HttpBody for ResponseBody {
             // A message that has begun is sent to its end, as grpc-go's servers do: a client whose
             // time is up resets the stream itself, and takes any other end within a message for a
             // broken server. Interrupts are polled after it. Admission control resets the stream
-            // of a large message at its deadline.
+            // of a large message soon after its deadline.
             Poll::Pending if this.framing.is_within() => Poll::Pending,
             Poll::Pending => this.poll_interrupts(cx).map(Some),
         }

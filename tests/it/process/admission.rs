@@ -297,15 +297,18 @@ async fn slow_reader_keeps_its_memory_and_small_requests_pass() {
 }
 
 #[tokio::test]
-async fn deadline_ends_a_response_in_the_middle_of_a_message() {
+async fn response_is_reset_within_a_message_only_well_after_its_deadline() {
     let member = filled(KEYS, &[]).await;
-    let mut stalled = Vec::new();
+    let (mut stalled, mut last_began) = (Vec::new(), Instant::now());
     for protocol in [Protocol::Grpc, Protocol::Json] {
         for call in [list(), snapshot()] {
+            last_began = Instant::now();
             stalled.push(Download::begin_within(&member, protocol, &call, "5S").await);
         }
     }
     resets(&member, "deadline", 4).await;
+    // A Go client whose timer is late would report "unexpected EOF" instead of its deadline.
+    assert!(last_began.elapsed() >= Duration::from_secs(7), "{:?}", last_began.elapsed());
     all_memory_is_released(&member).await;
     join_all(stalled.into_iter().map(Download::assert_reset)).await;
 }
