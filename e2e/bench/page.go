@@ -128,8 +128,8 @@ var sections = []section{
 	}},
 	{title: "Memory", text: "The Kubernetes workload, with each member in a control group. A group's total includes the page " +
 		"cache, of which the kernel reclaims nothing without a limit. The smallest container is the least of some limits from 48 " +
-		"to 1,024 MiB with which 2,000 nodes get a write p99 under 50 ms. The 250 watchers of a large key read nothing while " +
-		"it changes four times; rusd has `--memory-limit=256Mi`.", figures: memoryFigures},
+		"to 1,024 MiB with which 2,000 nodes get a write p99 under 50 ms, compactions included. The 250 watchers of a large " +
+		"key read nothing while it changes four times; rusd has `--memory-limit=256Mi`.", figures: memoryFigures},
 	{title: "Requested maintenance", text: "300,000 keys of 1 KiB are written twice. Then a client compacts, defragments and " +
 		"takes a snapshot, while another sends 100 puts a second.", figures: maintenanceFigures},
 	{title: "Large stores", text: "The store has a million keys with 1 KiB values, unless stated. [Scale](scale.md) has larger ones.", figures: []selection{
@@ -199,7 +199,7 @@ var baselines = []string{bareLine, theClient, plainCopy, oomKilled, "syncs of a 
 // margin is the share by which rusd must beat the other server to count as better.
 const margin = 0.05
 
-// A comparison is one figure of both servers.
+// A comparison is one figure of both servers. It is zero for a server that no container was large enough for.
 type comparison struct {
 	label, column   string
 	rusd, reference float64
@@ -208,6 +208,9 @@ type comparison struct {
 }
 
 func (c comparison) better() bool {
+	if c.rusd == 0 || c.reference == 0 {
+		return c.rusd > 0
+	}
 	if c.column == requestsPerSecond {
 		return c.rusd >= c.reference*(1+margin)
 	}
@@ -229,7 +232,13 @@ func (c comparison) texts() (rusd, reference string) {
 	case min(c.rusd, c.reference) >= 1000:
 		unit, divisor = " s", 1000
 	}
-	return rounded(c.rusd/divisor) + unit, rounded(c.reference/divisor) + unit
+	text := func(value float64) string {
+		if value == 0 {
+			return "none"
+		}
+		return rounded(value/divisor) + unit
+	}
+	return text(c.rusd), text(c.reference)
 }
 
 // rounded has three significant digits below 100, and none after the point from there on.
@@ -259,7 +268,7 @@ func (r results) selected(figures []selection) (found []comparison) {
 		if i < 0 {
 			continue
 		}
-		if both, ok := r.compare(f.label, r.Samples[i], columnNamed(f.column)); ok {
+		if both, ok := r.compare(f.label, r.Samples[i], columnNamed(f.column)); ok || f.row == smallestContainer {
 			found = append(found, both)
 		}
 	}
@@ -323,8 +332,7 @@ etcd's own benchmark tool where that can generate it. Cases have one member unle
 the members. A p99 of a few milliseconds can halve or double between runs.
 
 RSS flatters rusd: it counts etcd's mapped database file, but not the page cache that rusd reads through, and the kernel
-can reclaim both. In anonymous memory, which it cannot reclaim, the gap under the Kubernetes workload is far smaller.
-The cases whose names begin with "memory:" measure that.
+can reclaim both. Compare anonymous memory, which it cannot reclaim, and the control group's total.
 `
 	for _, s := range sections {
 		if len(r.selected(s.figures)) > 0 {

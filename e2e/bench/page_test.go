@@ -81,3 +81,12 @@ func TestReadmeHasTheHeadlineOfTheDataFile(t *testing.T) {
 		t.Errorf("README.md lacks %q: run make bench ARGS=--render", want)
 	}
 }
+
+func TestPageSaysWhenNoContainerIsLargeEnough(t *testing.T) {
+	page := render(results{runInfo: runInfo{Reference: "etcd"}, Samples: []sample{
+		{Row: smallestContainer, Server: rusdName, Group: 64}, {Row: smallestContainer, Server: "etcd"},
+	}})[pageFile]
+	if strings.Count(page, "smallest container for a member | 64 MiB | none |") != 1 {
+		t.Errorf("the figure must stand once:\n%s", page)
+	}
+}
