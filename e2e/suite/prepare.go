@@ -182,15 +182,6 @@ func buildEdition(o options) {
 	step.Must(os.WriteFile(stampFile, []byte(stamp), 0o644))
 }
 
-// realEtcd is the newest release of a minor version, which has to be that of the suite.
-func realEtcd(o options, minor, version string) string {
-	path := harness.BuildEtcd(filepath.Join(o.e2e, "bin"), minor)
-	if version != "" && filepath.Base(path) != "etcd-"+version {
-		step.Failf("the suite is of etcd %s, %s is not", version, path)
-	}
-	return path
-}
-
 // buildProxySuite is quick when nothing has changed: Go keeps what it has built.
 func buildProxySuite(o options) string {
 	binary := filepath.Join(o.e2e, "bin", proxySuite)
@@ -260,7 +251,7 @@ func serverBinary(o options) string {
 	case o.suite.minor == first:
 		return filepath.Join(o.e2e, "bin", "etcd")
 	default:
-		return realEtcd(o, o.suite.minor, o.suite.version)
+		return harness.BuildRelease(filepath.Join(o.e2e, "bin"), o.suite.version)
 	}
 	fmt.Println("building rusd (cargo build --profile quick --locked)")
 	cmd := exec.Command("cargo", "build", "--profile", "quick", "--locked")
@@ -320,7 +311,7 @@ func layOut(o options, s *suite) {
 		server = serverOfVersion(o, s)
 	}
 	if o.suite.before != "" && lastRelease == "" {
-		lastRelease = realEtcd(o, o.suite.before, "")
+		lastRelease = harness.BuildEtcd(filepath.Join(o.e2e, "bin"), o.suite.before)
 	}
 	links := map[string]string{
 		"etcd":    server,
