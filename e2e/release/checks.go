@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -22,6 +23,8 @@ type check struct {
 	files []string
 	// readsAllFiles is set if it also depends on the files of all other checks.
 	readsAllFiles bool
+	// fromSource is set if it builds what it tests. It gets no $PROGRAM, and can run before the packages are built.
+	fromSource bool
 }
 
 // with returns the check with these files.
@@ -38,17 +41,27 @@ func judged(packages string) (files []string) {
 	return files
 }
 
+// packageTests returns the patterns of some files in packages/test, and of those that all its tests use.
+func packageTests(names string) (files []string) {
+	for _, name := range strings.Fields("machine.py boot.sh " + names) {
+		files = append(files, "packages/test/"+name)
+	}
+	return files
+}
+
 // The files that several checks share.
 var (
-	suiteFiles   = []string{"e2e/suite/", "e2e/ledger"}
-	faultFiles   = []string{"e2e/robustness/"}
-	packageTests = []string{"packages/test/", "docs/operations/"}
-	shortFiles   = judged(`differential/randomcalls differential/locks differential/watch differential/permissions
+	// Rust's unit tests, where they have files of their own. The server is built without them.
+	crateTests  = []string{"crates/*/tests.rs", "crates/*_tests.rs", "crates/*/tests/"}
+	rustTests   = slices.Concat(crateTests, []string{"src/*/tests.rs", "tests/"})
+	faultFiles  = []string{"e2e/robustness/"}
+	manualFiles = append(packageTests("operations.py manual.py kubeadm.py places.py"), "docs/operations/")
+	shortFiles  = judged(`differential/randomcalls differential/locks differential/watch differential/permissions
 		differential/jsongateway differential/v2api differential/http1 differential/ports operations/du operations/top
 		operations/pprof operations/dashboard faults/badinput faults/kill faults/binaryswap`)
 )
 
-// buildCheck makes the packages, and takes $PROGRAM out of the tar archive. All other checks wait for it.
+// buildCheck makes the packages, and takes $PROGRAM out of the tar archive.
 var buildCheck = check{name: "packages", script: `rm -rf target/packages
 scripts/setup.sh packages
 tar -xzOf target/packages/rusd-v*.tar.gz --wildcards --no-wildcards-match-slash '*/etcd' >"$PROGRAM"
@@ -67,10 +80,14 @@ func baselineName(minor string) string { return "baseline-" + minor }
 // suiteChecks run a suite on etcd, which may fail tests, and then require the rest of rusd.
 func suiteChecks(minor string) []check {
 	run := fmt.Sprintf("scripts/etcd-e2e-compat.sh --suite %s --jobs %d", minor, suiteJobs)
+	ledger := "e2e/ledger-" + minor + ".tsv"
 	// The newer suites build their previous release themselves.
 	if minor == "3.5" {
 		run += fmt.Sprintf(` --last-release "${%s:-}"`, lastReleaseVariable)
+		ledger = "e2e/ledger.tsv"
 	}
+	// The baseline is repeated with its suite, which needs its report on the same machine.
+	suiteFiles := []string{"e2e/suite/", ledger}
 	onEtcd := fmt.Sprintf(`"$OUT/%s.json"`, baselineName(minor))
 	return []check{
 		{name: baselineName(minor), files: suiteFiles, script: fmt.Sprintf("%[1]s --against etcd --report %[2]s || (($? == 1))\ntest -s %[2]s", run, onEtcd)},
@@ -80,7 +97,7 @@ func suiteChecks(minor string) []check {
 
 // benchmarkCheck measures some cases of the benchmark page beside etcd.
 func benchmarkCheck(name, options string) check {
-	return check{name: name, benchmarks: true, files: []string{"e2e/bench/"}, script: fmt.Sprintf(`scripts/bench.sh --full %s --seconds 30 --kills 5 --page "$OUT/%s" \
+	return check{name: name, benchmarks: true, files: []string{"e2e/bench/", "scripts/bench.sh"}, script: fmt.Sprintf(`scripts/bench.sh --full %s --seconds 30 --kills 5 --page "$OUT/%s" \
   --binary "$PROGRAM" --commit "${COMMIT:0:10}" --build "make packages"`, options, name)}
 }
 
@@ -89,21 +106,21 @@ func e2eCheck(name string, commands ...string) check {
 	return check{name: name, script: "make e2e-run NAME=" + strings.Join(commands, "\nmake e2e-run NAME=")}
 }
 
-// checks are in the order in which they run. The scripts and make targets find $PROGRAM in $RUSD_BIN or $RUSD. Those that
-// need failpoints or the source build the same commit again.
+// checks are in the order in which they run. The scripts and make targets find $PROGRAM in $RUSD_BIN or $RUSD.
 var checks = slices.Concat([]check{
 	buildCheck,
-	{name: "lint-and-test", readsAllFiles: true, files: []string{"*.md", "e2e/docs/", "e2e/release/", "e2e/upstream/", "tests/"}, script: "scripts/setup.sh verify\nmake test-ignored"},
-	{name: "minimum-rust", files: []string{"tests/"}, script: "make minimum-rust"},
+	{name: "lint-and-test", fromSource: true, readsAllFiles: true, script: "scripts/setup.sh verify\nmake test-ignored",
+		files: []string{"*.md", "e2e/*_test.go", "e2e/docs/", "e2e/release/", "e2e/upstream/", ".ci/", ".github/"}},
+	{name: "minimum-rust", fromSource: true, files: slices.Concat(rustTests, []string{"scripts/minimum-rust.sh"}), script: "make minimum-rust"},
 	{name: "old-formats", files: []string{"tests/it/"}, script: `RUSD_IT_BINARY=$PROGRAM make it RUN=formats::
 "$PROGRAM" history show --from testdata/history-1 --at latest 2>&1 | grep "revision 4"`},
 }, suiteChecks("3.5"), suiteChecks("3.6"), suiteChecks("3.7"), []check{
 	{name: "short-tests", files: shortFiles, script: "scripts/setup.sh e2e-short"},
 	{name: "crashes", files: judged("faults/kill faults/binaryswap operations/mixedcluster"), script: "make kill swap-test mixed"},
 	{name: "linearizability", files: faultFiles, script: "scripts/setup.sh chaos"},
-	{name: "corrupt-stores", files: judged("faults/storerepair"), script: "env -u RUSD_BIN make e2e-run NAME=heal"},
-	{name: "simulation", files: []string{"tests/sim/"}, script: "for first in 1 1000000 2000000 3000000 4000000; do make sim SEED=$first SEEDS=2000; done"},
-	{name: "fuzzing", script: "make fuzz SECONDS=60"},
+	{name: "corrupt-stores", fromSource: true, files: judged("faults/storerepair"), script: "make e2e-run NAME=heal"},
+	{name: "simulation", fromSource: true, files: []string{"tests/sim/"}, script: "for first in 1 1000000 2000000 3000000 4000000; do make sim SEED=$first SEEDS=2000; done"},
+	{name: "fuzzing", fromSource: true, files: crateTests, script: "make fuzz SECONDS=60"},
 	{name: "versus-etcd", files: faultFiles, script: "scripts/setup.sh versus SEEDS=200"},
 	{name: "random-operations", files: faultFiles, script: `scripts/setup.sh random-ops SEEDS=200 ARGS="--jobs 8"`},
 	{name: "power-cuts", files: judged("faults/powercut"), script: "scripts/setup.sh power-cut"},
@@ -115,18 +132,27 @@ var checks = slices.Concat([]check{
 	e2eCheck("load", "crowd", "leases", "lease-writes", "shares", "watchload").with(judged("load/manyclients load/leases load/fairness load/watchload")...),
 	e2eCheck("soak", "soak").with(judged("load/soak")...),
 	e2eCheck("no-maintenance", "no-maintenance").with(judged("load/k8sload")...),
-	{name: "incidents", files: judged("operations/incidents"), script: "env -u RUSD_BIN make incidents"},
+	{name: "incidents", fromSource: true, files: judged("operations/incidents"), script: "make incidents"},
 	{name: "kubernetes", files: append(judged("operations/kubernetes operations/history"), "e2e/k8sstorage/"), script: "make kubernetes kubernetes-storage"},
 	{name: "client-libraries", files: []string{"e2e/clients/"}, script: "scripts/setup.sh clients"},
-	{name: "deployments", files: []string{"e2e/field/"}, script: "make deploy-test"},
-	{name: "installs", files: packageTests, script: "scripts/setup.sh installs"},
-	{name: "manual", files: packageTests, script: "scripts/setup.sh operations"},
-	{name: "chart", files: packageTests, script: `scripts/setup.sh chart
+	{name: "deployments", files: []string{"e2e/field/", "scripts/field.sh"}, script: "make deploy-test"},
+	{name: "installs", files: packageTests("packages.py places.py dns.py"), script: "scripts/setup.sh installs"},
+	{name: "manual", files: manualFiles, script: "scripts/setup.sh operations"},
+	{name: "chart", files: slices.Concat(manualFiles, packageTests("kubelet/ chart.sh test_chart.py parent-values.yaml")), script: `scripts/setup.sh chart
 scripts/setup.sh kubelet PROGRAM="$PROGRAM"`},
-	{name: "readme", files: []string{"packages/test/"}, script: "scripts/setup.sh readme-test"},
+	{name: "readme", fromSource: true, files: packageTests("bare.py"), script: "scripts/setup.sh readme-test"},
 	benchmarkCheck("benchmarks", "--only-headlines --rounds 3"),
 	benchmarkCheck("other-benchmarks", "--skip-headlines --rounds 1"),
 })
+
+// matching returns the checks whose names match, after the first check, which builds, if one of them needs that.
+func matching(all []check, wanted *regexp.Regexp) []check {
+	selected := slices.DeleteFunc(slices.Clone(all[1:]), func(c check) bool { return !wanted.MatchString(c.name) })
+	if wanted.MatchString(all[0].name) || slices.ContainsFunc(selected, func(c check) bool { return !c.fromSource }) {
+		return slices.Insert(selected, 0, all[0])
+	}
+	return selected
+}
 
 // partOf returns the first check, which builds, and the part "N/M" of the others. A suite stays with its baseline.
 func partOf(all []check, part string) []check {

@@ -14,10 +14,20 @@ import (
 // them. Every other file, and the toolchain, concerns all: the server's sources, lock files, build scripts, the shared
 // harness and etcd's versions.
 
-// matches reports whether a path begins with the pattern, and ends with what follows its star, if it has one.
+// matches reports whether a pattern names the file or, if it ends with a slash, a directory above it. It may have one
+// star, which stands for any text, slashes included.
 func matches(pattern, path string) bool {
-	prefix, suffix, _ := strings.Cut(pattern, "*")
-	return strings.HasPrefix(path, prefix) && strings.HasSuffix(path, suffix)
+	before, after, hasStar := strings.Cut(pattern, "*")
+	rest, begins := strings.CutPrefix(path, before)
+	switch {
+	case !begins:
+		return false
+	case strings.HasSuffix(pattern, "/"):
+		return strings.Contains(rest, after)
+	case hasStar:
+		return strings.HasSuffix(rest, after)
+	}
+	return rest == ""
 }
 
 func (c check) lists(path string) bool {

@@ -26,7 +26,7 @@ func main() {
 
 func run() {
 	root := flag.String("root", ".", "the repository")
-	only := flag.String("only", "", "run only the build and the checks whose names match this regular expression")
+	only := flag.String("only", "", "run only the checks whose names match this regular expression, and the build if they need it")
 	part := flag.String("part", "1/1", "N/M: run only the build and the Nth of M parts of the checks, to share them among machines")
 	list := flag.Bool("list", false, "print the checks with their commands, and stop")
 	publishes := flag.Bool("publish", false, "once all checks have passed, write the result into README.md and docs")
@@ -41,7 +41,7 @@ func run() {
 	if !slices.ContainsFunc(checks, func(c check) bool { return wanted.MatchString(c.name) }) {
 		step.Failf("no check matches %q; see --list", *only)
 	}
-	selected := slices.DeleteFunc(partOf(checks, *part), func(c check) bool { return c.name != buildCheck.name && !wanted.MatchString(c.name) })
+	selected := matching(partOf(checks, *part), wanted)
 	if *list {
 		for _, c := range selected {
 			fmt.Printf("%s\n    %s\n", c.name, strings.ReplaceAll(c.script, "\n", "\n    "))

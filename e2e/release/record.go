@@ -34,6 +34,9 @@ type outcome struct {
 	Suite         *suiteReport `json:"suite,omitempty"`
 }
 
+// hasFailed reports whether the last run failed, and nothing that it depended on has changed since.
+func (o outcome) hasFailed() bool { return !o.Passed && o.Inputs != "" }
+
 // suiteReport is a part of the report of e2e/suite. Its counts are of the tests that etcd passes.
 type suiteReport struct {
 	Versions struct {

@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -235,5 +236,73 @@ chmod +x scripts/* && `+commitAll)
 	r := play(t, context.Background(), root, slices.Concat([]check{build}, suiteChecks("3.5"), suiteChecks("3.6")))
 	if got := shell(t, r.out, `grep -l '<--last-release></old etcd>' *.log`); got != "baseline-3.5.log\nsuite-3.5.log\n" {
 		t.Errorf("it was passed in %q", got)
+	}
+}
+
+func TestWhichChecksAFileRepeats(t *testing.T) {
+	for path, want := range map[string]string{
+		"src/main.rs":                        "all",
+		"src/grpcproxy/latest.rs":            "all",
+		"e2e/harness/node.go":                "all",
+		"packages/helm/values.yaml":          "all",
+		"e2e/harness/calls_test.go":          "lint-and-test",
+		"src/grpc/tests.rs":                  "lint-and-test minimum-rust",
+		"crates/state/src/apply/tests/kv.rs": "lint-and-test minimum-rust fuzzing",
+		"e2e/ledger-3.6.tsv":                 "lint-and-test baseline-3.6 suite-3.6",
+		"packages/test/bare.py":              "lint-and-test readme",
+		"packages/test/kubelet/guest.py":     "lint-and-test chart",
+		"packages/test/machine.py":           "lint-and-test installs manual chart readme",
+		"scripts/field.sh":                   "lint-and-test deployments",
+	} {
+		var names []string
+		for _, c := range checks {
+			if c.readsAllFiles || c.lists(path) {
+				names = append(names, c.name)
+			}
+		}
+		if isShared(path, checks) {
+			names = []string{"all"}
+		}
+		if got := strings.Join(names, " "); got != want {
+			t.Errorf("%s repeats %q, want %q", path, got, want)
+		}
+	}
+}
+
+func TestAVoidedPassIsNotPublishedAsAFailure(t *testing.T) {
+	root, ctx := repository(t), context.Background()
+	all := []check{build, {name: "second-try", files: []string{"test"}, script: `! mkdir "$OUT/tried"`}}
+	play(t, ctx, root, all, "second-try")
+	play(t, ctx, root, all)
+	shell(t, root, "touch test && "+commitAll)
+	newRunner(root, all).publish(all)
+	requirePages(t, root, "Not run on that commit: `second-try`.")
+}
+
+func TestChecksFromSourceNeedNoPackages(t *testing.T) {
+	t.Setenv("RUSD_BIN", "/another/rusd")
+	root, ctx := repository(t), context.Background()
+	all := []check{
+		build,
+		{name: "source-fails", fromSource: true, script: "false"},
+		{name: "source-once", fromSource: true, script: `test -z "${RUSD_BIN-}"; mkdir "$OUT/once"`},
+		{name: "packaged", script: `test -s "$RUSD_BIN"`},
+	}
+	if r := play(t, ctx, root, matching(all, regexp.MustCompile("source")), "source-fails"); r.programDigest() != "" {
+		t.Error("the packages were built")
+	}
+	play(t, ctx, root, matching(all, regexp.MustCompile("once|packaged"))).publish(all)
+	requirePages(t, root, "3 of the 4 checks", "etcd fails or skips.\n")
+}
+
+// A pattern that a rename has outdated leaves its file shared, so that a change to it repeats everything.
+func TestEveryPatternNamesAFile(t *testing.T) {
+	paths := strings.Fields(shell(t, "../..", `find . \( -path ./target -o -path ./.git -o -path ./e2e/out \) -prune -o -type f -printf '%P\n'`))
+	for _, c := range checks {
+		for _, pattern := range c.files {
+			if !slices.ContainsFunc(paths, func(path string) bool { return matches(pattern, path) }) {
+				t.Errorf("%s lists %s, which names no file", c.name, pattern)
+			}
+		}
 	}
 }

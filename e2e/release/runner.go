@@ -105,14 +105,15 @@ func (r *runner) cleanCommit() string {
 	return r.git("rev-parse", "HEAD")
 }
 
-// runAll runs the checks that have not passed, until ctx ends. The first builds the program, so only its failure ends the run.
+// runAll runs the checks that have not passed, until ctx ends. Only a failure of the build, which comes first if at all,
+// ends the run.
 func (r *runner) runAll(ctx context.Context, all []check) {
 	for i, c := range all {
 		if !r.record.Checks[c.name].Passed {
 			fmt.Printf("%s [%d/%d] %-20s", time.Now().Format(time.TimeOnly), i+1, len(all), c.name)
 			r.run(ctx, c)
 		}
-		if ctx.Err() != nil || !r.record.Checks[all[0].name].Passed {
+		if ctx.Err() != nil || i == 0 && !c.fromSource && !r.record.Checks[c.name].Passed {
 			return
 		}
 	}
@@ -128,7 +129,7 @@ func (r *runner) run(ctx context.Context, c check) {
 	defer cancel()
 	command := exec.CommandContext(limited, "bash", "-euxo", "pipefail", "-c", c.script)
 	command.Dir, command.Stdout, command.Stderr = r.root, log, log
-	command.Env = r.environment()
+	command.Env = r.environment(c)
 	command.SysProcAttr, command.WaitDelay = &syscall.SysProcAttr{Setpgid: true}, stopTimeout
 	command.Cancel = func() error { return syscall.Kill(-command.Process.Pid, syscall.SIGTERM) }
 	began := time.Now()
@@ -159,17 +160,20 @@ func (r *runner) run(ctx context.Context, c check) {
 	r.record.write(r.recordPath())
 }
 
-// environment points all scripts at the packaged server. It drops the variables by which the make that started this
+// environment points a check at the packaged server. It drops the variables by which the make that started this
 // program would pass its own arguments on, those that would shorten a check, and those that servers read as flags.
-func (r *runner) environment() (env []string) {
+func (r *runner) environment(c check) (env []string) {
 	for _, variable := range os.Environ() {
 		switch name, _, _ := strings.Cut(variable, "="); name {
-		case "MAKEFLAGS", "MFLAGS", "MAKELEVEL", "ARGS", "NAME", "RUN", "SEED", "SEEDS", "BUG":
+		case "MAKEFLAGS", "MFLAGS", "MAKELEVEL", "ARGS", "NAME", "RUN", "SEED", "SEEDS", "BUG", "PROGRAM", "RUSD", "RUSD_BIN":
 		default:
 			if !strings.HasPrefix(name, "ETCD_") {
 				env = append(env, variable)
 			}
 		}
 	}
-	return append(env, "COMMIT="+r.record.Commit, "OUT="+r.out, "PROGRAM="+r.program(), "RUSD="+r.program(), "RUSD_BIN="+r.program())
+	if !c.fromSource {
+		env = append(env, "PROGRAM="+r.program(), "RUSD="+r.program(), "RUSD_BIN="+r.program())
+	}
+	return append(env, "COMMIT="+r.record.Commit, "OUT="+r.out)
 }

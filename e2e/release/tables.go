@@ -31,7 +31,7 @@ func suiteTable(r *record, all []check) string {
 		}
 	}
 	text += fmt.Sprintf("\n%s checks of [`make release-check`](docs/testing.md#releases) have passed on that commit.\n", r.share(all))
-	if failed := slices.DeleteFunc(r.pending(all), func(name string) bool { return r.Checks[name].Failures == 0 }); len(failed) > 0 {
+	if failed := slices.DeleteFunc(r.pending(all), func(name string) bool { return !r.Checks[name].hasFailed() }); len(failed) > 0 {
 		text += "Failed: `" + strings.Join(failed, "`, `") + "`.\n"
 	}
 	return text
@@ -50,7 +50,7 @@ func checkTable(r *record, all []check) string {
 		switch o := r.Checks[c.name]; {
 		case o.Passed:
 			text += fmt.Sprintf("| `%s` | passed | %d | %d |\n", c.name, o.Seconds, o.Failures)
-		case o.Failures > 0:
+		case o.hasFailed():
 			text += fmt.Sprintf("| `%s` | **failed** | %d | %d |\n", c.name, o.Seconds, o.Failures)
 		default:
 			notRun = append(notRun, "`"+c.name+"`")
@@ -78,7 +78,7 @@ func (r *record) cores() string {
 // distinct returns the values of a field in the checks that have run, sorted and each once.
 func (r *record) distinct(field func(outcome) string) (values []string) {
 	for _, o := range r.Checks {
-		if o.ProgramSHA256 != "" {
+		if o.Inputs != "" && field(o) != "" {
 			values = append(values, field(o))
 		}
 	}
