@@ -287,9 +287,10 @@ const leaks = "\nPASS\nUnexpected goroutines running after all test(s).\n"
 
 // harmless are goroutines of Go itself, for cleanups (since Go 1.24) and finalizers (under this name
 // since Go 1.25), which the suite's check for leaks does not know, and those of the later suites that
-// wait for a server to end: etcd looks after the last of all tests, when it has.
+// wait for a server to end: etcd looks after the last of all tests, when it has. Those are matched by
+// their creator, since the check may find them anywhere in their code.
 var harmless = regexp.MustCompile(`(?m)^runtime\.run(Cleanups|Finalizers)\(\)$` +
-	`|expect\.\(\*ExpectProcess\)\.(tryReadNextLine|waitProcess)\(`)
+	`|^created by go\.etcd\.io/etcd/pkg/v3/expect\.NewExpectWithEnv\b`)
 
 // onlyHarmless tells whether a test passed and all that its process found running after it was so.
 func onlyHarmless(text string) bool {

@@ -8,13 +8,16 @@ import (
 func TestOnlyHarmless(t *testing.T) {
 	cleanup := "1 instances of:\nos.(*processHandle).release(0x1)\n\t/go/os/exec.go:113 +0x3d\nruntime.runCleanups()\n\t/go/runtime/mcleanup.go:745 +0xd9\n"
 	finalizers := "1 instances of:\nruntime.runFinalizers()\n\t/go/runtime/mfinal.go:272 +0x3f7\n"
+	const ofProcess = "created by go.etcd.io/etcd/pkg/v3/expect.NewExpectWithEnv in goroutine 9\n\t/expect.go:93 +0x3a5\n"
+	starting := "1 instances of:\ngo.etcd.io/etcd/pkg/v3/expect.(*ExpectProcess).read(...)\n\t/expect.go:121\n" + ofProcess
 	ending := "1 instances of:\nos.(*Process).Wait(...)\n\t/go/os/exec.go:346\n" +
-		"go.etcd.io/etcd/pkg/v3/expect.(*ExpectProcess).waitProcess(...)\n\t/expect.go:327 +0x47\n"
+		"go.etcd.io/etcd/pkg/v3/expect.(*ExpectProcess).waitProcess(...)\n\t/expect.go:327 +0x47\n" + ofProcess
 	other := "1 instances of:\nmain.leak()\n\t/x.go:1 +0x3d\n"
 	for text, want := range map[string]bool{
 		"--- PASS: TestX (1.00s)" + leaks + cleanup:         true,
 		"--- PASS: TestX (1.00s)" + leaks + finalizers:      true,
 		"--- PASS: TestX (1.00s)" + leaks + ending:          true,
+		"--- PASS: TestX (1.00s)" + leaks + starting:        true,
 		"--- PASS: TestX (1.00s)" + leaks + other:           false,
 		"--- PASS: TestX (1.00s)" + leaks + cleanup + other: false,
 		"--- FAIL: TestX (1.00s)\nFAIL\n" + cleanup:         false,
