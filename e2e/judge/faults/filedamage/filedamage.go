@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"sort"
 	"strings"
 	"time"
@@ -101,7 +102,7 @@ func run(f *harness.Flags) {
 	served("WAL tail: a torn record with a sector of zeros", func(d string) {
 		// The first bytes of a record that reaches over a sector boundary; the
 		// rest of it never reached the disk.
-		n := 512 - tail%512
+		n := sectorBytes - tail%sectorBytes
 		if n < 8 || n >= int64(len(frame)) {
 			n = 8
 		}
@@ -122,7 +123,18 @@ func run(f *harness.Flags) {
 	}
 	rec := records[len(records)/3]
 	fatal(fmt.Sprintf("WAL middle: the length at %d flipped", rec.off), func(d string) { flip(wal(d), rec.off) })
-	fatal(fmt.Sprintf("WAL middle: the record at %d zeroed", rec.off), func(d string) { writeAt(wal(d), make([]byte, 8+rec.n), rec.off) })
+	later := records[len(records)/3:]
+	zero := func(dir string, r record) { writeAt(wal(dir), make([]byte, 8+r.n), r.off) }
+	inside := later[slices.IndexFunc(later, func(r record) bool { return !r.reachesSectorEnd() })]
+	fatal(fmt.Sprintf("WAL middle: the record at %d zeroed", inside.off), func(d string) { zero(d, inside) })
+	// A torn write also leaves zeros up to the end of a sector. Only the sync watermark tells the two apart, and a copied
+	// one is ignored, so the member runs on the copy first.
+	across := later[slices.IndexFunc(later, record.reachesSectorEnd)]
+	fatal(fmt.Sprintf("WAL middle: the record at %d zeroed, to the end of its sector", across.off), func(d string) {
+		step.Must(n.Serve(*ready))
+		n.Kill()
+		zero(d, across)
+	})
 	// 3. Any damage to the store is noticed, and it is rebuilt from the log.
 	sdir := filepath.Join("member", *store)
 	var files []string
@@ -299,6 +311,11 @@ func refused(n *harness.Node, file string, d time.Duration) {
 }
 
 type record struct{ off, n int64 }
+
+const sectorBytes = 512
+
+// reachesSectorEnd reports whether no other record follows in the sector in which this one begins.
+func (r record) reachesSectorEnd() bool { return r.off%sectorBytes+8+r.n >= sectorBytes }
 
 // scanWAL finds the records of a segment: each is a little-endian length (its
 // low 56 bits; the top byte, when its high bit is set, counts the padding) and
