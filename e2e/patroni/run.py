@@ -247,7 +247,9 @@ class Run:
     store: Store
     databases: list[Database]
     rows: list[Row] = field(default_factory=list)
-    disagreements: list[str] = field(default_factory=list)
+    # Each with the time and the event of its first sighting.
+    disagreements: dict[str, str] = field(default_factory=dict)
+    event: str = ""
     numbers: "itertools.count[int]" = field(default_factory=itertools.count)
     over: threading.Event = field(default_factory=threading.Event)
 
@@ -290,7 +292,8 @@ class Run:
                     sessions.pop(database.name, None)
             # A change in between is no disagreement.
             if named is not None and primaries - {named} and self.store.primary() == named:
-                self.disagreements.append(f"{', '.join(sorted(primaries))} while the store names {named or 'nobody'}")
+                text = f"{', '.join(sorted(primaries))} while the store names {named or 'nobody'}"
+                self.disagreements.setdefault(text, f"{self.event}, at {time.strftime('%T')}")
 
     def settled(self) -> str | None:
         """The primary's name once all members run and one of them follows it synchronously."""
@@ -329,6 +332,7 @@ LINE = "{:<6} {:<30} {:<11} {:>11} {:>16} {:>12} {:>5}"
 
 def event(run: Run, what: str, kill_primary: bool, kill_leader: bool) -> list[str]:
     """Kills, waits until rows are written again and what was killed is back, and prints a line."""
+    run.event = what
     begin = len(run.rows)
     old = until("a settled cluster", run.settled)
     until("rows", lambda: len(run.rows) > begin + 100)
@@ -358,6 +362,7 @@ def event(run: Run, what: str, kill_primary: bool, kill_leader: bool) -> list[st
 
 def disk_event(run: Run, what: str, fault: Callable[[str], AbstractContextManager[None]]) -> list[str]:
     """Gives the member that the primary's Patroni uses a faulty disk, and prints a line. The primary must stay."""
+    run.event = what
     begin = len(run.rows)
     old = until("a settled cluster", run.settled)
     until("rows", lambda: len(run.rows) > begin + 100)
@@ -432,7 +437,7 @@ def measure(server: str, api: str, folder: Path, logs: Path) -> list[str]:
             wrong.append(f"{api}: {lost} acknowledged rows are lost at the end")
         if split := run.split():
             wrong.append(f"{api}: {split} rows were acknowledged by a primary that had a successor")
-        return wrong + [f"{api}: {text}" for text in dict.fromkeys(run.disagreements)]
+        return wrong + [f"{api}, {when}: {text}" for text, when in run.disagreements.items()]
     except Failed as error:
         return [f"{api}: {error}"]
     finally:
