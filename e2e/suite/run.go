@@ -283,7 +283,7 @@ func environment() []string {
 	return env
 }
 
-const leaks = "\nPASS\nUnexpected goroutines running after all test(s).\n"
+const leakReport = "\nUnexpected goroutines running after all test(s).\n"
 
 // harmless are goroutines of Go itself, for cleanups (since Go 1.24) and finalizers (under this name
 // since Go 1.25), which the suite's check for leaks does not know, and those of the later suites that
@@ -294,7 +294,9 @@ var harmless = regexp.MustCompile(`(?m)^runtime\.run(Cleanups|Finalizers)\(\)$` 
 
 // onlyHarmless tells whether a test passed and all that its process found running after it was so.
 func onlyHarmless(text string) bool {
-	_, left, found := strings.Cut(text, leaks)
+	// The output of a server that still runs can come between the two.
+	before, left, found := strings.Cut(text, leakReport)
+	found = found && strings.Contains(before+"\n", "\nPASS\n")
 	for _, goroutine := range strings.Split(left, " instances of:\n")[1:] {
 		found = found && harmless.MatchString(goroutine)
 	}

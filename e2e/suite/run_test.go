@@ -6,6 +6,7 @@ import (
 )
 
 func TestOnlyHarmless(t *testing.T) {
+	const leaks = "\nPASS" + leakReport
 	cleanup := "1 instances of:\nos.(*processHandle).release(0x1)\n\t/go/os/exec.go:113 +0x3d\nruntime.runCleanups()\n\t/go/runtime/mcleanup.go:745 +0xd9\n"
 	finalizers := "1 instances of:\nruntime.runFinalizers()\n\t/go/runtime/mfinal.go:272 +0x3f7\n"
 	const ofProcess = "created by go.etcd.io/etcd/pkg/v3/expect.NewExpectWithEnv in goroutine 9\n\t/expect.go:93 +0x3a5\n"
@@ -14,13 +15,15 @@ func TestOnlyHarmless(t *testing.T) {
 		"go.etcd.io/etcd/pkg/v3/expect.(*ExpectProcess).waitProcess(...)\n\t/expect.go:327 +0x47\n" + ofProcess
 	other := "1 instances of:\nmain.leak()\n\t/x.go:1 +0x3d\n"
 	for text, want := range map[string]bool{
-		"--- PASS: TestX (1.00s)" + leaks + cleanup:         true,
-		"--- PASS: TestX (1.00s)" + leaks + finalizers:      true,
-		"--- PASS: TestX (1.00s)" + leaks + ending:          true,
-		"--- PASS: TestX (1.00s)" + leaks + starting:        true,
-		"--- PASS: TestX (1.00s)" + leaks + other:           false,
-		"--- PASS: TestX (1.00s)" + leaks + cleanup + other: false,
-		"--- FAIL: TestX (1.00s)\nFAIL\n" + cleanup:         false,
+		"--- PASS: TestX (1.00s)" + leaks + cleanup:                              true,
+		"--- PASS: TestX (1.00s)" + leaks + finalizers:                           true,
+		"--- PASS: TestX (1.00s)" + leaks + ending:                               true,
+		"--- PASS: TestX (1.00s)" + leaks + starting:                             true,
+		"--- PASS: TestX (1.00s)" + leaks + other:                                false,
+		"--- PASS: TestX (1.00s)" + leaks + cleanup + other:                      false,
+		"--- PASS: TestX (1.00s)\nPASS\netcd (7): started" + leakReport + ending: true,
+		"--- FAIL: TestX (1.00s)\nFAIL" + leakReport + ending:                    false,
+		"--- FAIL: TestX (1.00s)\nFAIL\n" + cleanup:                              false,
 	} {
 		if onlyHarmless(text) != want {
 			t.Errorf("%q: not %v", text, want)
