@@ -17,6 +17,8 @@ var timedTests = []*regexp.Regexp{
 	// A fixed number of calls within a time limit.
 	regexp.MustCompile(`^TestCtlV3AuthCertCNWithWithConcurrentOperation$`),
 	regexp.MustCompile(`^TestEtcdHealthyWithTinySnapshotCatchupEntries$`),
+	// The leader must compact its log before a member has restarted. rusd first writes a checkpoint, at a low priority.
+	regexp.MustCompile(`^TestMixVersionsSnapshotByMockingPartition$`),
 	// Each case has 10 s to start a cluster, and etcdctl more than 20 times.
 	regexp.MustCompile(`^TestKVGet$`),
 	// 100 curl processes have 3 s to open their streams.
