@@ -6,6 +6,8 @@ pub mod cgroup;
 pub mod clock;
 pub mod error;
 pub mod failpoint;
+#[doc(hidden)]
+pub mod fair_queue;
 pub mod file_limit;
 pub mod gojson;
 pub mod govalue;

@@ -1,9 +1,9 @@
 //! Carries out the policy's decisions: wakes requests, starts reads, resets responses.
 
 use super::policy::{Claim, Event, Policy, Pool, ResetReason, TicketId};
-use super::queue::FlowKey;
 use super::throttle::WriteThrottle;
 use super::{Admission, AdmissionError, Flow};
+use rusd_base::fair_queue::FlowKey;
 use rusd_base::threads;
 use rusd_mvcc::backend::PinMeter;
 use rusd_obs::metrics::metrics;

@@ -17,7 +17,6 @@
 mod driver;
 mod permit;
 mod policy;
-mod queue;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -36,6 +35,7 @@ use foldhash::fast::RandomState;
 use parking_lot::Mutex;
 use policy::{Claim, Policy, Pool};
 use report::Reporter;
+use rusd_base::fair_queue::{FlowKey, QUANTUM_BYTES};
 use rusd_base::limits::CHECKPOINT_LAG_BYTES;
 use rusd_base::{backpressure::WatchPool, clock::Clock, pacer::BulkPacer, threads};
 use rusd_mvcc::ReadCost;
@@ -47,7 +47,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 /// Bytes in which large responses are read and sent, and the quantum of the fair queues.
-pub const CHUNK_BYTES: u64 = 128 * 1024;
+pub const CHUNK_BYTES: u64 = QUANTUM_BYTES;
 /// A read is small up to this many keys and [`CHUNK_BYTES`] of memory. HTTP/2 buffers as much for
 /// any stream, so there would be nothing to take back from a stalled client.
 const SMALL_READ_KEYS: u64 = 64;
@@ -224,7 +224,7 @@ impl Admission {
         Ok(permit)
     }
 
-    fn key(&self, flow: &Flow) -> queue::FlowKey {
+    fn key(&self, flow: &Flow) -> FlowKey {
         (self.hasher.hash_one(&flow.client), self.hasher.hash_one(&flow.prefix))
     }
 

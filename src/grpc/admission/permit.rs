@@ -5,6 +5,7 @@ use super::{Admission, CHUNK_BYTES, Flow, Result};
 use crate::grpc::activity::Phase;
 use crate::grpc::activity::current_call::PhaseTimer;
 use http::Response;
+use rusd_base::fair_queue::FlowKey;
 use rusd_mvcc::backend::PinMeter;
 use rusd_transport::progress::ProgressBody;
 use rusd_transport::reset::ResetSignal;
@@ -29,6 +30,11 @@ impl Permit {
     pub(super) fn new(admission: &Arc<Admission>, flow: Flow) -> Permit {
         let admission = admission.clone();
         Permit { admission, flow, memory: None, proposal: None, scanned_bytes: None }
+    }
+
+    /// The key of the request's flow in the fair queues.
+    pub(crate) fn flow_key(&self) -> FlowKey {
+        self.admission.key(&self.flow)
     }
 
     /// Executes the admitted read: on this thread if it is small, or else on a worker.

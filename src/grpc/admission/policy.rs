@@ -1,9 +1,9 @@
 //! The admission policy as a pure state machine: claims and the time go in, events come out.
 
-pub use super::queue::TicketId;
-use super::queue::{FairQueue, FlowKey};
 use super::{AdmissionError, CHUNK_BYTES};
 use Pool::{LargeRead, Proposal, SmallRead, Snapshot, Upload, Worker, Write};
+pub use rusd_base::fair_queue::TicketId;
+use rusd_base::fair_queue::{FairQueue, FlowKey};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

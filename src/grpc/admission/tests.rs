@@ -1,6 +1,6 @@
 //! Seeded property tests of the policy. Real clients are in `tests/it/process/admission.rs`.
 
-use super::{policy::*, queue::FlowKey, throttle::*, *};
+use super::{policy::*, throttle::*, *};
 use rusd_testkit::TestRng;
 use rusd_testkit::fuzz::rounds;
 use std::collections::BTreeMap;

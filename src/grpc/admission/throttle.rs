@@ -2,7 +2,7 @@
 //! WAL and the engine's tables, which fills the disk and slows startup. Pure, like the policy.
 
 use super::policy::WRITE_WAIT_MAX;
-use super::queue::FlowKey;
+use rusd_base::fair_queue::FlowKey;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};

@@ -14,6 +14,7 @@ use http::{HeaderMap, HeaderValue, Response};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use parking_lot::Mutex;
+use rusd_base::fair_queue::FlowKey;
 use rusd_base::large_buffer::Block;
 use rusd_mvcc::Listing;
 use rusd_pb::etcdserverpb::RangeResponse;
@@ -96,7 +97,8 @@ fn defer<T: Default>(
         let mut prefix = wire::prefix(bytes);
         prefix[0] = gzip.into();
         let prefix = stream::iter([Ok(Frame::data(Bytes::copy_from_slice(&prefix)))]);
-        Ok(prefix.chain(stream::try_unfold(Some(sections), next_frame)))
+        let flow = permit.flow_key();
+        Ok(prefix.chain(stream::try_unfold(Some(sections), move |rest| next_frame(rest, flow))))
     };
     let body = Body::new(StreamBody::new(frames.try_flatten_stream()));
     set_body(&mut response, body);
@@ -106,13 +108,14 @@ fn defer<T: Default>(
 /// The next chunk or the trailers, with what is left after it.
 async fn next_frame(
     sections: Option<Sections>,
+    flow: FlowKey,
 ) -> Result<Option<(Frame<Bytes>, Option<Sections>)>, Status> {
     let Some(mut sections) = sections else { return Ok(None) };
     let Some(chunk) = sections.next_chunk().await? else {
         let ok = (Status::GRPC_STATUS, HeaderValue::from_static("0"));
         return Ok(Some((Frame::trailers(HeaderMap::from_iter([ok])), None)));
     };
-    bulk_queue::wait().await;
+    bulk_queue::wait_in_flow(flow).await;
     Ok(Some((Frame::data(chunk), Some(sections))))
 }
 

@@ -35,13 +35,14 @@ pub fn messages(
     chunk_bytes: u64,
     permit: &Permit,
 ) -> impl Stream<Item = Result<RangeStreamResponse, Status>> + Send + use<> {
+    let flow = permit.flow_key();
     let rest = rest.map(|chunks| CursorSlot::new(chunks, Chunks::refresh, permit));
     let rest = stream::try_unfold(rest, move |rest| async move {
         let Some(cursor) = rest else { return Ok(None) };
         let read = cursor.clone().read(chunk_bytes, move |chunks| chunks.next(chunk_bytes));
         let (chunk, is_last) = read.await?;
         let rest = (!is_last).then_some(cursor);
-        bulk_queue::wait().await;
+        bulk_queue::wait_in_flow(flow).await;
         Ok(Some((chunk, rest)))
     });
     stream::iter([Ok(first)]).chain(rest).map_ok(move |mut chunk| {

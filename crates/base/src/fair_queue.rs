@@ -1,11 +1,13 @@
 //! Two-level deficit round robin: between clients, and between the prefixes of each client.
 //!
-//! On each turn a member with queued requests earns [`CHUNK_BYTES`], and is served while its
+//! On each turn a member with queued requests earns [`QUANTUM_BYTES`], and is served while its
 //! earnings cover the cost of its next request. New members join at the back, so nobody starves.
 //! A member that already holds its window of the pool is skipped.
 
-use super::CHUNK_BYTES;
 use std::collections::{BTreeMap, VecDeque};
+
+/// Bytes that a member earns on each turn.
+pub const QUANTUM_BYTES: u64 = 128 * 1024;
 
 /// Identifies a request while it is queued or granted.
 pub type TicketId = u64;
@@ -35,7 +37,7 @@ impl<T: Default> Round<T> {
     fn push(&mut self, key: u64) -> &mut T {
         let member = self.members.entry(key).or_default();
         if member.queued == 0 {
-            member.deficit_bytes = CHUNK_BYTES;
+            member.deficit_bytes = QUANTUM_BYTES;
             self.order.push_back(key);
         }
         member.queued += 1;
@@ -50,7 +52,7 @@ impl<T: Default> Round<T> {
             match (member.held < window).then(|| head(&mut member.inner)).flatten() {
                 Some((id, cost)) if cost <= member.deficit_bytes => return Some((id, cost)),
                 Some(_) => {
-                    (member.deficit_bytes, skipped) = (member.deficit_bytes + CHUNK_BYTES, 0)
+                    (member.deficit_bytes, skipped) = (member.deficit_bytes + QUANTUM_BYTES, 0)
                 }
                 None => skipped += 1,
             }
