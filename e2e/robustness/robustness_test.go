@@ -30,6 +30,13 @@ func TestVerdict(t *testing.T) {
 	outage := outcome{Counts: check.Counts{"json": {check.LostSessions: 3, check.FailedCalls: 9}}}
 	onlyLocks := outcome{Counts: check.Counts{"json": {check.LostSessions: 3, check.FailedCalls: 2, check.FailedLocks: 2}}}
 	oneMoreSession.rusd.Counts["proxy"][check.FailedCalls] = 1
+	oneFewerSession, sameSessions := with("proxy", check.LostSessions, 1, 0), with("proxy", check.LostSessions, 0, 0)
+	times := func(count int, r run) (runs []run) {
+		for range count {
+			runs = append(runs, r)
+		}
+		return runs
+	}
 	// A letter for each attempt at a grant: the lease ended Late or On time, or the grant failed.
 	leases := func(letters string) *outcome {
 		o := with("clientv3", check.LateLeases, 0, float64(strings.Count(letters, "L"))).rusd
@@ -52,7 +59,11 @@ func TestVerdict(t *testing.T) {
 		{"wrong result in a repeat, under overload", "", "Lost writes", []run{longGap, {lost, overloaded}}},
 		{"worse twice", "", repeats, []run{manyFailed, manyFailed}},
 		{"worse three times", "", "Failed calls, of json: etcd / rusd, 2 / 60, 2 / 60, 2 / 60", []run{manyFailed, manyFailed, manyFailed}},
-		{"one more session lost", "", "Lost sessions, of proxy", []run{oneMoreSession, oneMoreSession, oneMoreSession}},
+		{"one more session lost", "", "Lost sessions, of proxy", times(12, oneMoreSession)},
+		{"one more session, perhaps by chance", "", repeats, times(11, oneMoreSession)},
+		{"one more session, and later one fewer", "", passes, append(times(11, oneMoreSession), oneFewerSession)},
+		{"one more session, and never fewer", "", "Lost sessions", append(times(3, oneMoreSession), times(9, sameSessions)...)},
+		{"sessions lost without a cause are no chance", "", "Lost sessions", times(3, run{onlyLocks, &onlyLocks})},
 		{"sessions lost while all calls succeed", "", repeats, []run{with("json", check.LostSessions, 3, 3)}},
 		{"sessions lost, and the Locks that needed them", "", repeats, []run{{onlyLocks, &onlyLocks}}},
 		{"sessions lost on slow links, as on etcd", "slow-links m2", passes, []run{{onlyLocks, &onlyLocks}}},

@@ -17,6 +17,10 @@ const (
 	// runsToConfirm is the number of runs in a row in which rusd must be clearly worse in the same figure. A busy machine
 	// and Raft's random timeouts can make either server lose one run.
 	runsToConfirm = 3
+	// runsToExcludeChance is the most runs of a scenario in which rusd lost more sessions in the first runsToConfirm.
+	// Sessions have no margin, and Raft's random timeout decides whether one outlasts a fault. At even odds, a server
+	// that equals etcd loses three runs once in 64 scenarios; it then wins none of the next nine once in 13.
+	runsToExcludeChance = 12
 	// toleratedRatio is the factor by which rusd's figure may exceed etcd's, before the margin is added.
 	toleratedRatio = 1.5
 	// overloadDelay is the scheduling delay from which a run measures the machine and not the servers. A commit takes
@@ -44,9 +48,7 @@ func (r run) limit(f figure, s faults.Scenario) float64 {
 	var margin float64
 	switch f.metric {
 	case check.LostSessions:
-		// Whatever etcd does, a cluster that serves all of a client's other calls can renew its leases too. A Lock
-		// fails with its session, so it is no excuse. Slow links are one: a stream's renewals each take a round trip, in turn.
-		if counts := r.rusd.Counts[f.client]; counts[check.FailedCalls] == counts[check.FailedLocks] && !s.Has(faults.DelaysLinks) {
+		if !r.mayLoseSessions(f.client, s) {
 			return 0
 		}
 		return etcd
@@ -69,6 +71,14 @@ func (r run) limit(f figure, s faults.Scenario) float64 {
 		margin = float64(electionJitter / clients.BackupInterval)
 	}
 	return toleratedRatio*etcd + margin
+}
+
+// mayLoseSessions reports whether the fault can explain why a client of rusd lost a session. Whatever etcd does, a cluster
+// that serves all of a client's other calls can renew its leases too. A Lock fails with its session, so it is no excuse.
+// Slow links are one: a stream's renewals each take a round trip, in turn.
+func (r run) mayLoseSessions(client string, s faults.Scenario) bool {
+	counts := r.rusd.Counts[client]
+	return counts[check.FailedCalls] != counts[check.FailedLocks] || s.Has(faults.DelaysLinks)
 }
 
 // lateLeasesUnknownTo counts the leases that ended late, and whose grant failed in the other outcome.
@@ -130,6 +140,29 @@ func (r run) whyVoid() string {
 
 func (r run) isVoid() bool { return r.whyVoid() != "" }
 
+// worseFigures returns the figures in which rusd is clearly worse in each of the first runsToConfirm runs, or that it
+// takes another run to tell. Lost sessions are put down to chance only if a later run shows etcd losing more than rusd.
+// There must be a run, and none may be void.
+func worseFigures(s faults.Scenario, runs []run) (suspects []figure, needsRun bool) {
+	first := runs[:min(len(runs), runsToConfirm)]
+	suspects = first[0].worse(s)
+	for _, r := range first[1:] {
+		suspects = slices.DeleteFunc(suspects, func(f figure) bool { return !slices.Contains(r.worse(s), f) })
+	}
+	if len(runs) < runsToConfirm {
+		return suspects, len(suspects) > 0
+	}
+	mayBeChance := func(f figure) bool {
+		return f.metric == check.LostSessions && !slices.ContainsFunc(first, func(r run) bool { return !r.mayLoseSessions(f.client, s) })
+	}
+	for _, r := range runs[runsToConfirm:] {
+		suspects = slices.DeleteFunc(suspects, func(f figure) bool {
+			return mayBeChance(f) && r.etcd.Counts[f.client][f.metric] > r.rusd.Counts[f.client][f.metric]
+		})
+	}
+	return suspects, len(runs) < runsToExcludeChance && slices.ContainsFunc(suspects, mayBeChance)
+}
+
 // verdict returns the reasons why rusd fails a scenario, given its runs so far, or that it takes another run to tell.
 // One wrong result is enough to fail, but hides no comparison. A void comparison is repeated, and runsToConfirm of them
 // fail the scenario.
@@ -151,12 +184,9 @@ func verdict(s faults.Scenario, runs []run) (failures []string, needsRun bool) {
 	} else if len(complete) == 0 {
 		return nil, true
 	}
-	suspects := complete[0].worse(s)
-	for _, r := range complete[1:] {
-		suspects = slices.DeleteFunc(suspects, func(f figure) bool { return !slices.Contains(r.worse(s), f) })
-	}
-	if len(complete) < runsToConfirm {
-		return failures, len(suspects) > 0
+	suspects, needsRun := worseFigures(s, complete)
+	if needsRun {
+		return failures, true
 	}
 	for _, f := range suspects {
 		failure := fmt.Sprintf("%s, of %s: etcd / rusd", f.metric, f.client)
