@@ -27,6 +27,8 @@ var timedTests = []*regexp.Regexp{
 	regexp.MustCompile(`^TestCtlV3(Elect|Lock)$`),
 	// The test closes the backup command's terminal when that exits, and fails unless it has read all output by then.
 	regexp.MustCompile(`^TestUtlCtlV2Backup$`),
+	// Since 3.6 the test signals etcdctl without waiting for it, and expects its watch to have ended once curl has started.
+	regexp.MustCompile(`^TestV3Metrics(Secure|Insecure)$`),
 	// Its case "corrupt" has 20 s for four starts of a member and eleven of etcdctl, which each take a second on busy CPUs.
 	regexp.MustCompile(`^TestHTTPLivezReadyzHandler$`),
 }
