@@ -10,6 +10,7 @@ use hyper::body::{Body, Incoming};
 use serde::Deserialize;
 use tokio::time::timeout;
 
+use super::TLS_HANDSHAKE_TIMEOUT;
 use rusd_base::ids::ClusterId;
 use rusd_base::url::Url;
 use rusd_cluster::members::Member;
@@ -47,6 +48,11 @@ pub(super) fn request(
         .map_err(io::Error::other)?;
     request.headers_mut().extend(headers);
     Ok(request)
+}
+
+/// `connector`, with `wait` for the TLS handshake alone, up to [`TLS_HANDSHAKE_TIMEOUT`].
+pub(super) fn handshake_within(connector: &Connector, wait: Duration) -> Connector {
+    connector.clone().with_handshake_timeout(wait.min(TLS_HANDSHAKE_TIMEOUT))
 }
 
 /// Looks up the name, and then connects within `wait`.
@@ -102,6 +108,7 @@ pub(super) async fn first<T>(
     wait: Duration,
     read: impl Fn(&[u8]) -> io::Result<T>,
 ) -> io::Result<T> {
+    let connector = &handshake_within(connector, TLS_HANDSHAKE_TIMEOUT);
     let mut error = io::Error::other("member has no peer URL");
     for url in urls {
         match get(connector, url, path, wait).await.and_then(|(_, body)| read(&body)) {
@@ -140,6 +147,7 @@ pub async fn get_members(
     urls: &[Url],
     wait: Duration,
 ) -> io::Result<(ClusterId, Vec<Member>)> {
+    let connector = &handshake_within(connector, wait);
     for url in urls {
         let got = get(connector, url, "/members", wait).await.and_then(|(headers, body)| {
             let members: Vec<Member> = serde_json::from_slice(&body)?;

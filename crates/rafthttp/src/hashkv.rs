@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use serde::Deserialize;
 use tokio::time::timeout;
 
-use super::client::{exchange, read_all, request};
+use super::client::{exchange, handshake_within, read_all, request};
 use super::wire::X_CLUSTER_ID;
 use rusd_base::error::Error;
 use rusd_base::ids::ClusterId;
@@ -79,7 +79,8 @@ async fn ask(
     headers.insert(X_CLUSTER_ID, id);
     let question = Bytes::from(serde_json::json!({ "revision": revision }).to_string());
     let request = request(Method::GET, &url, "/members/hashkv", headers, question)?;
-    let (response, _connection) = exchange(connector, &url, request, wait, wait).await?;
+    let (response, _connection) =
+        exchange(&handshake_within(connector, wait), &url, request, wait, wait).await?;
     let status = response.status();
     Ok((status, read_all(response.into_body(), ANSWER_BYTES_MAX, wait).await?))
 }

@@ -54,6 +54,10 @@ use rusd_transport::tls::Connector;
 
 /// Pause between two dials of one stream (etcd: DialRetryFrequency).
 const DIAL_RETRY: Duration = Duration::from_millis(100);
+/// Time for a TLS handshake with a peer, on top of the dial timeout (etcd v3.5.17
+/// `transport/transport.go` TLSHandshakeTimeout). A peer that is short of CPU accepts connections
+/// at once and shakes hands late; each handshake that is given up adds to its load.
+const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between two probes of a peer (etcd: proberInterval).
 const PROBE_INTERVAL: Duration = Duration::from_secs(4);
 /// Messages queued for one stream (etcd: streamBufSize).
@@ -86,7 +90,7 @@ pub struct Config {
     pub local_urls: Vec<String>,
     /// How connections to peers are opened.
     pub connector: Connector,
-    /// Bound of one connection attempt, TLS included.
+    /// Bound of one connection attempt, without its TLS handshake.
     pub dial_timeout: Duration,
     /// The member's election timeout.
     pub election_timeout: Duration,
@@ -96,6 +100,18 @@ pub struct Config {
     pub read_timeout: Duration,
     /// `--raft-write-timeout`: a write that cannot finish for this long ends its stream.
     pub write_timeout: Duration,
+}
+
+impl Config {
+    /// The connector for a stream. etcd's read timeout applies to its handshake too.
+    fn stream_connector(&self) -> Connector {
+        client::handshake_within(&self.connector, self.read_timeout)
+    }
+
+    /// The connector for single messages, probes and snapshots.
+    fn request_connector(&self) -> Connector {
+        client::handshake_within(&self.connector, TLS_HANDSHAKE_TIMEOUT)
+    }
 }
 
 /// Why a message was not taken.

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::timeout;
 
-use super::client::{ANSWER_BYTES_MAX, Connection, read_all, request, timed_out};
+use super::client::{ANSWER_BYTES_MAX, Connection, handshake_within, read_all, request, timed_out};
 use super::peer_dialer::PeerDialer;
 use rusd_base::url::Url;
 use rusd_transport::tls::Connector;
@@ -86,8 +86,9 @@ impl Pool {
         self.address(url).has_responded.store(false, Ordering::Relaxed);
     }
 
-    /// Posts `body` to `path` and returns the whole answer; `wait` bounds each of turn, dial, head
-    /// and body. The question may be asked twice, if a kept connection turns out to be closed.
+    /// Posts `body` to `path` and returns the whole answer; `wait` bounds each of turn, dial,
+    /// handshake, head and body. The question may be asked twice, if a kept connection turns out to
+    /// be closed.
     pub async fn post(
         &self,
         url: &Url,
@@ -140,7 +141,8 @@ impl Pool {
         let (answer, connection) = match kept {
             Some(kept) => kept,
             None => {
-                let (peer, connector, url) = (address.clone(), self.connector.clone(), url.clone());
+                let (peer, url) = (address.clone(), url.clone());
+                let connector = handshake_within(&self.connector, wait);
                 let dial = async move { peer.dialer.dial(&connector, &url, wait).await };
                 let mut connection = address.connect(dial).await?;
                 (ask(&mut connection, question()?, wait).await?, connection)

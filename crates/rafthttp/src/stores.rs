@@ -176,7 +176,8 @@ impl Stores {
                 headers.insert(X_TOKEN, HeaderValue::from_str(&token).map_err(io::Error::other)?);
                 let index = Bytes::copy_from_slice(&index_min.to_be_bytes());
                 let request = request(Method::POST, &url, STORE, headers, index)?;
-                exchange(&config.connector, &url, request, config.dial_timeout, OFFER_WAIT).await
+                let connector = config.request_connector();
+                exchange(&connector, &url, request, config.dial_timeout, OFFER_WAIT).await
             };
             let asked = asked.await;
             *self.pending.lock() = None;

@@ -716,3 +716,36 @@ async fn raft_read_timeout_ends_a_silent_stream() {
     };
     timeout(WAIT, again).await.expect("the silent stream was taken for dead");
 }
+
+#[tokio::test]
+async fn slow_tls_handshake_gets_as_long_as_in_etcd() {
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = Url { scheme: "https".into(), ..tcp(silent.local_addr().unwrap()) };
+    let (member, began) = (node(1, 7).await, Instant::now());
+    member.transport.add_peer(MemberId(2), vec![url.clone()]);
+    member.transport.send(vec![response(1, 2, 1)]);
+    member.transport.send_snapshot(outgoing(1, 2, 40, usize::MAX));
+    tokio::spawn(async move {
+        let (connector, pool) = (plain(), Pool::new(plain()));
+        let (texts, urls) = ([url.to_string()], [url]);
+        tokio::join!(
+            pool.renew(&texts, 1),
+            get_version(&connector, &urls, Duration::from_secs(2)),
+            get_members(&connector, &urls, WAIT),
+            get_hash_kv(&connector, &texts[0], ClusterId(7), 1, WAIT),
+        )
+    });
+
+    // Two streams, and the six requests.
+    let etcd_seconds = [5, 5, 10, 10, 10, 10, 10, 10];
+    let mut connections = JoinSet::new();
+    for _ in etcd_seconds {
+        let (mut socket, _) = timeout(WAIT, silent.accept()).await.unwrap().unwrap();
+        connections.spawn(async move {
+            let _ = socket.read_to_end(&mut Vec::new()).await;
+            began.elapsed().as_secs()
+        });
+    }
+    let seconds = timeout(WAIT, connections.join_all()).await.expect("each handshake is bounded");
+    assert!(seconds.iter().zip(&etcd_seconds).all(|(got, least)| got >= least), "{seconds:?}");
+}

@@ -69,10 +69,11 @@ impl Connections {
         if let Some(connection) = self.take_idle(url) {
             return Ok(connection);
         }
-        let error = match self.dialer.dial(&config.connector, url, config.dial_timeout).await {
-            Ok(connection) => return Ok(connection),
-            Err(error) => error,
-        };
+        let error =
+            match self.dialer.dial(&config.request_connector(), url, config.dial_timeout).await {
+                Ok(connection) => return Ok(connection),
+                Err(error) => error,
+            };
         let released = timeout(config.dial_timeout, async {
             loop {
                 let released = self.released.notified();

@@ -126,7 +126,7 @@ async fn post(
     patience: Duration,
 ) -> io::Result<()> {
     let config = &contact.context.config;
-    let mut client = dial(&config.connector, url, config.dial_timeout).await?;
+    let mut client = dial(&config.request_connector(), url, config.dial_timeout).await?;
     let (chunks, body) = mpsc::channel::<Bytes>(CHUNKS_MAX);
     let body = ReceiverStream::new(body).map(|chunk| Ok(Frame::data(chunk))).boxed();
     let mut request = request(contact, url, StreamBody::new(body))?;

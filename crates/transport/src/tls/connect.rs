@@ -22,6 +22,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout_at};
 use tokio_rustls::client::TlsStream;
 
 /// How often a member checks its peer CA file. Well within [`LOOK_INTERVAL`], so that a removal is
@@ -50,6 +52,7 @@ pub struct Connector {
     alpn: Arc<Vec<Vec<u8>>>,
     from: Option<IpAddr>,
     dial_runtime: Option<Handle>,
+    handshake_timeout: Option<Duration>,
 }
 
 /// Runs `work` on `runtime`, or here.
@@ -87,6 +90,7 @@ impl Connector {
             alpn: Arc::new(alpn),
             from: None,
             dial_runtime: None,
+            handshake_timeout: None,
         }
     }
 
@@ -99,6 +103,12 @@ impl Connector {
     /// must not block. The connection still belongs to the caller's runtime.
     pub fn dialing_on(self, runtime: Handle) -> Self {
         Self { dial_runtime: Some(runtime), ..self }
+    }
+
+    /// Gives the TLS handshake a time limit of its own, as Go's `http.Transport` does. The time
+    /// limit of a dial then ends when the socket is connected.
+    pub fn with_handshake_timeout(self, timeout: Duration) -> Self {
+        Self { handshake_timeout: Some(timeout), ..self }
     }
 
     /// Connects, and does the handshake for `https` and `unixs`, within [`CONNECT_TIMEOUT`].
@@ -133,20 +143,35 @@ impl Connector {
     ) -> io::Result<Box<dyn Io>> {
         let (this, target, runtime) = (self.clone(), url.clone(), self.dial_runtime.as_ref());
         let owner = runtime.is_some().then(Handle::current);
-        let dial = run_on(runtime, async move { this.dial(&target, to, owner).await });
-        tokio::time::timeout(wait.min(CONNECT_TIMEOUT), dial).await.map_err(|_| timed_out(url))?
+        let (connected, on_connected) = oneshot::channel();
+        let dial = run_on(runtime, async move { this.dial(&target, to, owner, connected).await });
+        let expiry = async {
+            let dial_timer = sleep(wait.min(CONNECT_TIMEOUT));
+            match (timeout_at(dial_timer.deadline(), on_connected).await, self.handshake_timeout) {
+                (Ok(Ok(())), Some(handshake_timeout)) => sleep(handshake_timeout).await,
+                _ => dial_timer.await,
+            }
+        };
+        tokio::select! {
+            biased;
+            dialed = dial => dialed,
+            () = expiry => Err(timed_out(url)),
+        }
     }
 
-    /// `owner` is the runtime that is to wait for the socket, if not the current one.
+    /// `owner` is the runtime that is to wait for the socket, if not the current one. `connected`
+    /// is signalled before the handshake.
     async fn dial(
         &self,
         url: &Url,
         to: Vec<SocketAddr>,
         owner: Option<Handle>,
+        connected: oneshot::Sender<()>,
     ) -> io::Result<Box<dyn Io>> {
         if url.is_unix() {
             let path = url.socket_path();
             let mut stream = UnixStream::connect(path).await?;
+            let _ = connected.send(());
             if let Some(owner) = owner {
                 let _entered = owner.enter();
                 stream = UnixStream::from_std(stream.into_std()?)?;
@@ -158,6 +183,7 @@ impl Connector {
             };
         }
         let mut stream = addresses::connect_any(to, self.from).await?;
+        let _ = connected.send(());
         if let Some(owner) = owner {
             let _entered = owner.enter();
             stream = TcpStream::from_std(stream.into_std()?)?;

@@ -44,7 +44,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use verify::{Allowed, ClientVerifier, ServerVerifier};
 
-/// An outbound connection, TCP and TLS handshake together, ends after this time.
+/// An outbound connection, TCP and TLS handshake together, ends after this time, unless the
+/// handshake has a limit of its own: see [`Connector::with_handshake_timeout`].
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Probes on silent TCP connections start after this time (etcd: 30 s).
 pub const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
