@@ -112,6 +112,7 @@ impl Connector {
     }
 
     /// Connects, and does the handshake for `https` and `unixs`, within [`CONNECT_TIMEOUT`].
+    /// After [`Connector::with_handshake_timeout`], the handshake does not count.
     pub fn connect(&self, url: &Url) -> Connecting {
         self.connect_within(url, CONNECT_TIMEOUT)
     }
