@@ -103,12 +103,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// The connector for a stream. etcd's read timeout applies to its handshake too.
-    fn stream_connector(&self) -> Connector {
-        client::handshake_within(&self.connector, self.read_timeout)
-    }
-
-    /// The connector for single messages, probes and snapshots.
+    /// The connector for streams, single messages, probes and snapshots.
     fn request_connector(&self) -> Connector {
         client::handshake_within(&self.connector, TLS_HANDSHAKE_TIMEOUT)
     }

@@ -737,9 +737,8 @@ async fn slow_tls_handshake_gets_as_long_as_in_etcd() {
     });
 
     // Two streams, and the six requests.
-    let etcd_seconds = [5, 5, 10, 10, 10, 10, 10, 10];
     let mut connections = JoinSet::new();
-    for _ in etcd_seconds {
+    for _ in 0..8 {
         let (mut socket, _) = timeout(WAIT, silent.accept()).await.unwrap().unwrap();
         connections.spawn(async move {
             let _ = socket.read_to_end(&mut Vec::new()).await;
@@ -747,5 +746,5 @@ async fn slow_tls_handshake_gets_as_long_as_in_etcd() {
         });
     }
     let seconds = timeout(WAIT, connections.join_all()).await.expect("each handshake is bounded");
-    assert!(seconds.iter().zip(&etcd_seconds).all(|(got, least)| got >= least), "{seconds:?}");
+    assert!(seconds.iter().all(|&waited| waited >= 10), "{seconds:?}");
 }

@@ -229,7 +229,7 @@ async fn dial_url(
     headers.insert(wire::X_RAFT_TO, to);
     let path = format!("{}/{}", stream.path(), config.local);
     let request = client::request(Method::GET, url, &path, headers, Bytes::new())?;
-    let connector = config.stream_connector().dialing_on(contact.context.runtime.clone());
+    let connector = config.request_connector().dialing_on(contact.context.runtime.clone());
     let (response, connection) =
         exchange(&connector, url, request, config.dial_timeout, config.read_timeout).await?;
     let (head, body) = response.into_parts();
