@@ -86,18 +86,18 @@ pub struct Sink {
     shutdown: ShutdownHandle,
     disk_keeper: OnceLock<DiskHandle>,
     v2_deprecation: V2Deprecation,
-    /// Messages are dropped until the histories of the peers were compared.
+    /// Messages other than proposals are dropped until the histories of the peers were compared.
     is_open: AtomicBool,
 }
 
 impl Sink {
-    /// Drops messages until [`Sink::open`].
+    /// Drops messages other than proposals until [`Sink::open`].
     pub fn new(raft: RaftHandle, shutdown: ShutdownHandle, v2_deprecation: V2Deprecation) -> Sink {
         let (disk_keeper, is_open) = Default::default();
         Sink { raft, shutdown, disk_keeper, v2_deprecation, is_open }
     }
 
-    /// From now on messages reach Raft.
+    /// From now on all messages reach Raft.
     pub fn open(&self) {
         self.is_open.store(true, Ordering::Release);
     }
@@ -124,7 +124,10 @@ impl RaftSink for Sink {
             Box::pin(std::future::ready(Err(StepError::Failed(why))))
         };
         let is_snapshot = message.msg_type() == MessageType::MsgSnapshot;
-        if !self.is_open.load(Ordering::Acquire) {
+        // Raft repeats any message but a proposal, whose caller would wait for the request timeout.
+        // It has no term, and before `open` only a single voter can lead and append it.
+        let is_proposal = message.msg_type() == MessageType::MsgPropose;
+        if !is_proposal && !self.is_open.load(Ordering::Acquire) {
             // The database of a snapshot is deleted only after a refusal.
             return match is_snapshot {
                 true => refuse("raft has not started".to_owned()),

@@ -1,8 +1,8 @@
 //! Compares this member's Raft log with its peers' (`consistency::history`), and ends the process
 //! if the cluster has gone on with another history. The files then stay as they are.
 //!
-//! A peer is compared before Raft reads its first message, whenever it reconnects or becomes the
-//! leader, and before its store replaces the local one.
+//! A peer is compared before Raft takes anything but proposals from it, whenever it reconnects or
+//! becomes the leader, and before its store replaces the local one.
 
 use crate::actors::node_state::NodeState;
 use crate::actors::rt;

@@ -1,8 +1,10 @@
 //! Members whose Raft logs do not fit together, after some were wiped or rolled back.
 
-use super::daemon::{Member, members, roles, start};
+use super::daemon::{Member, joiner, members, roles, single_with, start};
+use super::membership::{once_healthy, try_add};
 use rusd::pb::etcdserverpb as rpc;
 use rustix::process::Signal;
+use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -115,4 +117,34 @@ async fn rolled_back_member_never_votes_until_it_has_its_entries_again() {
     all[leader].kill();
     all[rolled_back].ready().await;
     assert_eq!(count(&all[rolled_back], "acknowledged").await.unwrap(), 5);
+}
+
+/// A single voter leads from its start. A learner serves once its first proposal is applied.
+#[tokio::test]
+async fn leader_takes_proposals_while_it_compares_histories() {
+    let flags = ["--etcd-version=3.6", "--max-learners=3"];
+    let mut voter = single_with(&flags, "").await;
+    let mut learner = joiner("learner", &[&voter]);
+    learner.more(flags[0], flags[1]);
+    // For a request timeout of 15 s, which a slow start of the voter does not reach.
+    learner.more("--election-timeout", "5000");
+    try_add(&voter, &learner.peer_url, true).await.unwrap();
+    learner.start("");
+    learner.logged("published local member").await;
+    // With these, a comparison at the start takes its full 500 ms.
+    let silent_peers = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    for peer in &silent_peers {
+        let url = format!("http://{}", peer.local_addr().unwrap());
+        once_healthy(async || try_add(&voter, &url, true).await).await;
+    }
+    learner.stop().await;
+    voter.stop().await;
+
+    learner.start("");
+    // The learner's own comparison must end first.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    voter.run("").await;
+    let is_published = async || learner.log().matches("published local member").count() == 2;
+    learner.until("published again", is_published).await;
+    assert!(!learner.log().contains("failed to publish"), "{}", learner.log());
 }
