@@ -21,6 +21,8 @@ var timedTests = []*regexp.Regexp{
 	regexp.MustCompile(`^TestMixVersionsSnapshotByMockingPartition$`),
 	// Each case has 10 s to start a cluster, and etcdctl more than 20 times.
 	regexp.MustCompile(`^TestKVGet$`),
+	// 15 s for dozens of etcdctl calls, whose passwords the server hashes one by one.
+	regexp.MustCompile(`^TestCtlV3Auth(FromKey|Prefix)Perm$`),
 	// 100 curl processes have 3 s to open their streams.
 	regexp.MustCompile(`^Test(V3Curl|CurlV3)_MaxStreams_ReachLimit_.*_Medium$`),
 	// etcdctl has 200 ms to start and install its signal handler.
