@@ -403,6 +403,18 @@ impl Member {
         self.maintenance().status(rpc::StatusRequest {}).await.unwrap().into_inner()
     }
 
+    /// The current leader's term. As in etcd, a status has the term of the last applied entry,
+    /// which lags behind an election. A linearizable read waits for an entry of the new term.
+    pub async fn term(&self) -> u64 {
+        self.ready().await;
+        self.status().await.raft_term
+    }
+
+    /// How many proposals have failed or timed out. An election during the start can cost one.
+    pub async fn failed_proposals(&self) -> u64 {
+        self.metric("etcd_server_proposals_failed_total").await.unwrap().parse().unwrap()
+    }
+
     pub async fn id(&self) -> u64 {
         self.status().await.header.unwrap().member_id
     }

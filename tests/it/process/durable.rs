@@ -1,11 +1,12 @@
 //! A failure of what owns durable state ends the process with 1 and says why; the next start has
 //! everything that was acknowledged.
 
-use super::daemon::{cluster, leader, single_with};
-use super::load::{Load, assert_all_there};
+use super::daemon::{cluster, leader, roles, single_with};
+use super::lifecycle::{cluster_with, switch};
+use super::load::{Load, assert_all_there, read};
 use rpc::alarm_request::AlarmAction;
 use rusd::pb::etcdserverpb as rpc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Loads a member until its failpoint ends it, and starts it again without.
 async fn ends_and_loses_nothing(flags: &[&str], failpoints: &str, said: &[&str]) {
@@ -69,44 +70,38 @@ async fn a_commit_of_the_engine_fails() {
 async fn a_slow_disk_starts_no_election() {
     let members = cluster(3, "wal-sync=sleep(150)").await;
     let at = leader(&members, &[0, 1, 2]).await;
-    let term = members[at].status().await.raft_term;
+    let term = members[at].term().await;
     let load = Load::start(&members[at]);
     tokio::time::sleep(Duration::from_secs(4)).await;
     let acknowledged = load.finish().await;
     for member in &members {
         assert_all_there(member, &acknowledged).await;
-        assert_eq!(member.status().await.raft_term, term, "{}", member.log());
+        assert_eq!(member.term().await, term, "{}", member.log());
     }
 }
 
-/// The disk of the leader alone does not finish for seconds: it says so and hands leadership over,
-/// nobody holds an election for want of heartbeats, and writers elsewhere hardly notice.
+/// While only the leader's disk hangs, it transfers leadership in one election, and no write at a
+/// follower fails or times out.
 #[tokio::test]
 async fn a_leader_whose_disk_stalls_hands_leadership_over() {
-    let mut members = cluster(3, "").await;
-    // From the first start on the third has been a member like others; now its disk fails it.
-    members[2].restart("wal-sync=150*off->2*sleep(4000)->off").await;
-    let at = leader(&members, &[0, 1, 2]).await;
-    if at != 2 {
-        let target_id = members[2].id().await;
-        let request = rpc::MoveLeaderRequest { target_id };
-        members[at].maintenance().move_leader(request).await.unwrap();
-    }
-    let term = members[2].status().await.raft_term;
-    let load = Load::start(&members[0]);
-    members[2].logged("handing leadership over").await;
-    let stalled = Instant::now();
-    let next = leader(&members, &[0, 1]).await;
-    members[next].put("after", "").await.unwrap();
-    assert!(stalled.elapsed() < Duration::from_secs(2), "{:?}", stalled.elapsed());
+    let members = cluster_with(&[], "wal-sync", "hang").await;
+    let [stalled, rest @ ..] = roles(&members).await;
+    let (stalled, follower) = (&members[stalled], &members[rest[0]]);
+    let (term, failed) = (stalled.term().await, follower.failed_proposals().await);
+    let load = Load::start(follower);
+    follower.until("written to", async || !read(follower, "load/").await.is_empty()).await;
+    std::fs::write(switch(stalled), "").unwrap();
+    stalled.logged("handing leadership over").await;
+    let next = &members[leader(&members, &rest).await];
+    next.put("after", "").await.unwrap();
     // It has no disk to ask for this.
     let range = rpc::RangeRequest { key: "after".into(), serializable: true, ..Default::default() };
-    members[2].kv().range(range).await.unwrap();
+    stalled.kv().range(range).await.unwrap();
     let acknowledged = load.finish().await;
-    assert!(stalled.elapsed() < Duration::from_secs(3), "{:?}", stalled.elapsed());
-    assert_eq!(members[next].status().await.raft_term, term + 1, "{}", members[next].log());
-    // Its disk stalls for longer than a read waits.
-    members[2].ready().await;
+    assert_eq!(follower.failed_proposals().await, failed, "{}", follower.log());
+    assert_eq!(next.term().await, term + 1, "{}", next.log());
+    std::fs::remove_file(switch(stalled)).unwrap();
+    stalled.ready().await;
     for member in &members {
         assert_all_there(member, &acknowledged).await;
     }

@@ -77,6 +77,7 @@ async fn leadership_moves_to_a_voter_and_no_write_is_lost() {
 async fn no_writer_waits_for_its_timeout_while_leadership_goes_round() {
     let members = cluster(3, "").await;
     let at = leader(&members, &[0, 1, 2]).await;
+    let failed = members[(at + 1) % 3].failed_proposals().await;
     let load = Load::start(&members[(at + 1) % 3]);
     for from in at..at + 6 {
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -85,20 +86,19 @@ async fn no_writer_waits_for_its_timeout_while_leadership_goes_round() {
         leader(&members, &[0, 1, 2]).await;
     }
     assert_all_there(&members[at], &load.finish().await).await;
-    let failed = members[(at + 1) % 3].metric("etcd_server_proposals_failed_total").await;
-    assert_eq!(failed.as_deref(), Some("0"));
+    assert_eq!(members[(at + 1) % 3].failed_proposals().await, failed);
 }
 
 #[tokio::test]
 async fn a_leader_that_stops_hands_over() {
     let mut members = cluster(3, "").await;
     let [at, rest @ ..] = roles(&members).await;
-    let term = members[rest[0]].status().await.raft_term;
+    let term = members[rest[0]].term().await;
     members[at].stop().await;
     assert!(members[at].log().contains("leadership transfer finished"), "{}", members[at].log());
     leader(&members, &rest).await;
     // One election, and that at once: a vote that failed would have taken another term.
-    assert_eq!(members[rest[0]].status().await.raft_term, term + 1);
+    assert_eq!(members[rest[0]].term().await, term + 1);
     members[rest[1]].put_bytes("after", 1).await.unwrap();
 }
 
@@ -155,7 +155,7 @@ async fn alarms_of_several_members_outlive_a_restart() {
 #[tokio::test]
 async fn an_election_that_comes_to_nothing_changes_no_term_in_answers() {
     let mut members = start(members(2, &["--pre-vote=false"]), "").await;
-    let term = members[0].status().await.raft_term;
+    let term = members[0].term().await;
     members[1].kill();
     // Two election timeouts at most.
     tokio::time::sleep(Duration::from_millis(2_500)).await;

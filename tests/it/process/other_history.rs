@@ -40,12 +40,12 @@ fn roll_back(member: &Member) {
 
 /// The member exits, leaves the others alone, and still has its `keys`.
 async fn assert_exits_and_keeps(mut member: Member, others: &[Member], keys: (&str, i64)) {
-    let term = others[0].status().await.raft_term;
+    let term = others[0].term().await;
     for _ in 0..2 {
         member.fails("this member has another history").await;
     }
     put_many(&others[0], "after", 1).await;
-    assert_eq!(others[0].status().await.raft_term, term);
+    assert_eq!(others[0].term().await, term);
     member.more("--force-new-cluster", "--pre-vote=true");
     member.run("").await;
     assert_eq!(count(&member, keys.0).await.unwrap(), keys.1);
