@@ -91,13 +91,13 @@ var resetFlags = &Kind{
 			m.Members[i].MemberFlags = flagsOf(Step{kind: restartMember})
 		}
 	},
-	execute: func(c *Env, _ *cluster.Model, _ Step) { c.rollingRestart("term") },
+	execute: func(c *Env, _ *cluster.Model, _ Step) { c.rollingRestart() },
 }
 
 // rollingRestart restarts one member after the other, and waits in between until the cluster accepts writes.
-func (c *Env) rollingRestart(how string) {
+func (c *Env) rollingRestart() {
 	for _, i := range c.Model.Indexes(cluster.IsMember) {
-		c.Stop(i, how)
+		c.Stop(i, "term")
 		c.Start(i)
 		c.CheckWrites()
 	}
