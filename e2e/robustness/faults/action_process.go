@@ -91,13 +91,14 @@ var resetFlags = &Kind{
 			m.Members[i].MemberFlags = flagsOf(Step{kind: restartMember})
 		}
 	},
-	execute: func(c *Env, _ *cluster.Model, _ Step) { c.rollingRestart() },
+	execute: func(c *Env, _ *cluster.Model, _ Step) { c.rollingRestart(func(int) string { return "term" }) },
 }
 
 // rollingRestart restarts one member after the other, and waits in between until the cluster accepts writes.
-func (c *Env) rollingRestart() {
+// stopMode returns "term" or "kill" for each member.
+func (c *Env) rollingRestart(stopMode func(member int) string) {
 	for _, i := range c.Model.Indexes(cluster.IsMember) {
-		c.Stop(i, "term")
+		c.Stop(i, stopMode(i))
 		c.Start(i)
 		c.CheckWrites()
 	}

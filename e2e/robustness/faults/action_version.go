@@ -60,16 +60,13 @@ var downgradeCluster = &Kind{
 			return nil // an earlier attempt has succeeded
 		})
 		c.AwaitVersion(target)
-		for _, i := range c.Model.Indexes(cluster.IsMember) {
-			how := op.option("stop")
+		c.rollingRestart(func(member int) string {
 			// etcd reports the lower storage version before it commits it. If a kill loses it, the older etcd cannot start.
-			if c.Model.Members[i].Server == cluster.Etcd {
-				how = "term"
+			if c.Model.Members[member].Server == cluster.Etcd {
+				return "term"
 			}
-			c.Stop(i, how)
-			c.Start(i)
-			c.CheckWrites()
-		}
+			return op.option("stop")
+		})
 		// The leader ends the downgrade once it has seen all members at the target version.
 		c.Await(history.FailedAction, func() error {
 			err := c.requestDowngrade(pb.DowngradeRequest_VALIDATE, target-1)
