@@ -59,6 +59,15 @@ func (m image) equal(o image) bool {
 	return true
 }
 
+// newestRevision returns the revision of the last row in the bucket "key", or 0, as `etcdutl snapshot status` does.
+// It is below the last revision written if compact has removed that row.
+func (m image) newestRevision() (newest uint64) {
+	for key := range m["key"] {
+		newest = max(newest, binary.BigEndian.Uint64([]byte(key)))
+	}
+	return newest
+}
+
 // etcdBuckets but for the one of keys.
 var etcdBuckets = []string{"alarm", "auth", "authRoles", "authUsers", "cluster", "lease", "members", "members_removed", "meta"}
 
@@ -107,8 +116,8 @@ func (g *grown) run(rounds int) {
 		for _, b := range g.model {
 			rows += len(b)
 		}
-		if status.TotalKey != rows || (len(g.model["key"]) > 0 && uint64(status.Revision) != g.rev) {
-			step.Failf("round %d: etcdutl counts %+v, not %d rows up to revision %d", i, status, rows, g.rev)
+		if newest := g.model.newestRevision(); status.TotalKey != rows || uint64(status.Revision) != newest {
+			step.Failf("round %d: etcdutl counts %+v, not %d rows up to revision %d", i, status, rows, newest)
 		}
 	}
 }
