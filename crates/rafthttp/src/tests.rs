@@ -748,3 +748,50 @@ async fn slow_tls_handshake_gets_as_long_as_in_etcd() {
     let seconds = timeout(WAIT, connections.join_all()).await.expect("each handshake is bounded");
     assert!(seconds.iter().all(|&waited| waited >= 10), "{seconds:?}");
 }
+
+/// Short, since a peer becomes active again only this long after a failure.
+const SHORT_READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+async fn node_with_short_timeout(id: u64) -> TestMember {
+    node_with(id, 7, tcp(([127, 0, 0, 1], 0).into()), SHORT_READ_TIMEOUT).await
+}
+
+#[tokio::test]
+async fn peer_is_active_again_after_a_post_that_fails_once_streams_are_open() {
+    let (a, mut b) = (node_with_short_timeout(1).await, node_with_short_timeout(2).await);
+    b.sink.answers.send_replace(false);
+    // With nobody to take the message, the POST fails when `b` responds.
+    b.taken.close();
+    a.transport.add_peer(MemberId(2), vec![b.url.clone()]);
+    a.transport.send(vec![response(1, 2, 1)]);
+    b.transport.add_peer(MemberId(1), vec![a.url.clone()]);
+    until(|| writable(&a, 2) && writable(&b, 1)).await;
+    b.sink.answers.send_replace(true);
+    until(|| a.sink.unreachable.load(Ordering::SeqCst) > 0).await;
+    until(|| a.transport.active_peers() == 1).await;
+}
+
+#[tokio::test]
+async fn peer_is_active_again_after_a_failed_snapshot() {
+    let (a, b) = (node_with_short_timeout(1).await, node_with_short_timeout(2).await);
+    introduce(&[&a, &b]);
+    until(|| writable(&a, 2) && writable(&b, 1)).await;
+    a.transport.send_snapshot(outgoing(1, 2, 5, 1024 * 1024));
+    until(|| a.sink.statuses.lock().contains(&(MemberId(2), false))).await;
+    until(|| a.transport.active_peers() == 1).await;
+}
+
+#[tokio::test]
+async fn peer_stays_inactive_while_its_snapshot_is_in_flight() {
+    let (a, b) = (node_with_short_timeout(1).await, node_with_short_timeout(2).await);
+    introduce(&[&a, &b]);
+    until(|| writable(&a, 2) && writable(&b, 1)).await;
+    a.transport.send_snapshot(outgoing(1, 2, 5, 1024 * 1024));
+    until(|| a.sink.statuses.lock().len() == 1).await;
+    b.sink.answers.send_replace(false);
+    a.transport.send_snapshot(outgoing(1, 2, 5, usize::MAX));
+    sleep(2 * SHORT_READ_TIMEOUT).await;
+    assert_eq!(a.transport.active_peers(), 0);
+    b.sink.answers.send_replace(true);
+    until(|| a.transport.active_peers() == 1).await;
+}

@@ -10,7 +10,7 @@ mod writer;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -37,6 +37,8 @@ use writer::StreamWriter;
 const ERROR_TEXT_BYTES_MAX: usize = 64 * 1024;
 /// Between two warnings about an unhealthy or overloaded peer.
 const WARN_INTERVAL: Duration = Duration::from_secs(5);
+/// Streams between two connected members: each dials both kinds.
+const STREAMS_PER_PEER: usize = 4;
 
 /// Which of the two streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,6 +130,15 @@ impl Counters {
     }
 }
 
+/// Counts a stream as open until it is dropped, also if its task is aborted.
+struct OpenStreamGuard<'a>(&'a AtomicUsize);
+
+impl Drop for OpenStreamGuard<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 /// What the tasks of one peer share.
 struct Contact {
     context: Arc<Context>,
@@ -135,6 +146,9 @@ struct Contact {
     picker: Picker,
     connections: Connections,
     active: Mutex<Option<Instant>>,
+    /// When a stream, a POST or a snapshot last failed.
+    failed_at: Mutex<Option<Instant>>,
+    open_streams: AtomicUsize,
     warnings: LogLimiter,
     /// A snapshot is on its way.
     sending: AtomicBool,
@@ -150,6 +164,8 @@ impl Contact {
             picker: Picker::new(urls),
             connections: Connections::default(),
             active: Mutex::default(),
+            failed_at: Mutex::default(),
+            open_streams: AtomicUsize::new(0),
             warnings: LogLimiter::new(WARN_INTERVAL),
             sending: AtomicBool::new(false),
             counters,
@@ -169,8 +185,30 @@ impl Contact {
         }
     }
 
+    fn count_open_stream(&self) -> OpenStreamGuard<'_> {
+        self.open_streams.fetch_add(1, Ordering::Relaxed);
+        OpenStreamGuard(&self.open_streams)
+    }
+
+    /// Marks the peer active if all streams are open a read timeout after the last failure, which
+    /// means that it has sent something since. Nothing else would after a failed POST or snapshot:
+    /// no POST follows while streams are open. A snapshot in flight decides by its own result.
+    fn activate_if_recovered(&self) {
+        let read_timeout = self.context.config.read_timeout;
+        // Held throughout, so that a new failure takes effect afterwards.
+        let mut failed_at = self.failed_at.lock();
+        if failed_at.is_some_and(|at| SystemClock.now().duration_since(at) > read_timeout)
+            && self.open_streams.load(Ordering::Relaxed) == STREAMS_PER_PEER
+            && !self.sending.load(Ordering::SeqCst)
+        {
+            *failed_at = None;
+            self.activate();
+        }
+    }
+
     fn deactivate(&self, source: &dyn fmt::Display, action: &str, reason: &dyn fmt::Display) {
         let error = format!("failed to {action} {} on {source} ({reason})", self.id);
+        *self.failed_at.lock() = Some(SystemClock.now());
         if self.active.lock().take().is_some() {
             self.counters.active.dec();
             self.counters.disconnected.inc();

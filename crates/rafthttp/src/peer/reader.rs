@@ -122,6 +122,7 @@ async fn read_until_lost(
         Stream::Message => Decoder::message(),
         Stream::MsgApp => Decoder::msgapp(contact.local().0, contact.id.0),
     };
+    let _open = contact.count_open_stream();
     let mut steps = Steps::default();
     let wait = contact.context.config.read_timeout;
     loop {

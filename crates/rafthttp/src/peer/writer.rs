@@ -129,6 +129,7 @@ impl StreamWriter {
         drain: &mut Drain,
         frames: &mpsc::Sender<Bytes>,
     ) -> (&'static str, &'static str) {
+        let _open = self.contact.count_open_stream();
         let mut encoder = match self.stream {
             Stream::Message => Encoder::message(),
             Stream::MsgApp => Encoder::msgapp(),
@@ -152,6 +153,7 @@ impl StreamWriter {
                 _ = heartbeats.tick() => {
                     action = "heartbeat";
                     encoder.link_heartbeat(&mut out);
+                    self.contact.activate_if_recovered();
                 }
             }
             let traffic = self.contact.context.traffic.get();
