@@ -771,23 +771,25 @@ async fn peer_is_active_again_after_a_post_that_fails_once_streams_are_open() {
     until(|| a.transport.active_peers() == 1).await;
 }
 
-#[tokio::test]
-async fn peer_is_active_again_after_a_failed_snapshot() {
+/// Returns the sender and the receiver, with their streams open.
+async fn pair_after_failed_snapshot() -> (TestMember, TestMember) {
     let (a, b) = (node_with_short_timeout(1).await, node_with_short_timeout(2).await);
     introduce(&[&a, &b]);
     until(|| writable(&a, 2) && writable(&b, 1)).await;
     a.transport.send_snapshot(outgoing(1, 2, 5, 1024 * 1024));
     until(|| a.sink.statuses.lock().contains(&(MemberId(2), false))).await;
+    (a, b)
+}
+
+#[tokio::test]
+async fn peer_is_active_again_after_a_failed_snapshot() {
+    let (a, _b) = pair_after_failed_snapshot().await;
     until(|| a.transport.active_peers() == 1).await;
 }
 
 #[tokio::test]
 async fn peer_stays_inactive_while_its_snapshot_is_in_flight() {
-    let (a, b) = (node_with_short_timeout(1).await, node_with_short_timeout(2).await);
-    introduce(&[&a, &b]);
-    until(|| writable(&a, 2) && writable(&b, 1)).await;
-    a.transport.send_snapshot(outgoing(1, 2, 5, 1024 * 1024));
-    until(|| a.sink.statuses.lock().len() == 1).await;
+    let (a, b) = pair_after_failed_snapshot().await;
     b.sink.answers.send_replace(false);
     a.transport.send_snapshot(outgoing(1, 2, 5, usize::MAX));
     sleep(2 * SHORT_READ_TIMEOUT).await;
