@@ -6,6 +6,7 @@
 
 pub(crate) mod handle;
 pub(crate) mod io;
+mod leader_log;
 mod log_writer;
 pub(crate) mod messages;
 pub(crate) mod queue;

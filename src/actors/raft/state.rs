@@ -5,6 +5,7 @@
 
 use super::handle::{QUIET_TICKS_MAX, RaftHandle};
 use super::io::{LogCompaction, Raft, RaftIo};
+use super::leader_log;
 use super::messages::{RaftRequest, ReadWaiter, ToRaft, Waiter, WalSynced};
 use super::queue::RequestReceiver;
 use crate::actors::lease_keeper::handle::LeaseHandle;
@@ -254,10 +255,7 @@ impl<L: LogReader> RaftState<L> {
             state.publish_committed(&self.raft.driver.committed_after(known));
         }
         state.publish_status(status);
-        if status.is_leader && !before.is_leader {
-            let (member, term) = (state.member_id, status.term);
-            tracing::info!(term, "{member} {} {term}", known::LEADS);
-        }
+        leader_log::log_change(state.member_id, before, status);
         if before.is_leader && !status.is_leader {
             self.links.leases.demoted(before.term);
         }

@@ -36,6 +36,7 @@ mod handover;
 mod heal;
 mod history;
 mod history_s3;
+mod leader_log;
 mod lease;
 mod lifecycle;
 mod list;
