@@ -318,12 +318,12 @@ impl Peer {
         *self.remote.contact.picker.0.lock() = (urls, 0);
     }
 
-    /// Since when the peer is reachable.
     /// The peer URLs that the cluster has registered for this member.
     pub(super) fn urls(&self) -> Vec<Url> {
         self.remote.contact.picker.0.lock().0.clone()
     }
 
+    /// Since when the peer is reachable.
     pub(super) fn active_since(&self) -> Option<Instant> {
         *self.remote.contact.active.lock()
     }
