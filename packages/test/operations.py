@@ -5,6 +5,7 @@ operations.py [NAME…]   all scenarios, or those whose names begin with a NAME
 """
 
 import re
+import shlex
 import sys
 import time
 from collections.abc import Callable
@@ -138,6 +139,8 @@ def monitor(manual: Manual) -> None:
     manual.follow(SET_UP)
     expect(manual.follow("monitor: Check a cluster"), "sound")
     manual.follow("monitor: Alerts")
+    cases = (ROOT / "testdata/alerts-test.yml").read_text().replace("../docs/", "/usr/share/doc/rusd/docs/")
+    expect(manual.run(f"echo {shlex.quote(cases)} >cases.yml; promtool test rules cases.yml"), "SUCCESS")
     manual.run("for key in pods/a/1 pods/b/2 secrets/a/1; do etcdctl put /registry/$key x; done")
     expect(manual.follow("monitor: Find what fills the store"), " /registry/pods/\n", "Compaction would free")
     names = set(re.findall(r"\b(?:etcd|process)_\w+", (ROOT / "docs/alerts.yml").read_text()))
