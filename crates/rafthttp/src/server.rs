@@ -157,7 +157,9 @@ fn open_stream(transport: &Transport, request: &Request<Body>) -> Result<Respons
         );
         return Err(refuse(StatusCode::GONE, "removed member"));
     }
-    let Some(peer) = transport.peer(from) else {
+    // The lock waits for an `add_peer` under way, whose dials the peer may have seen already.
+    let peer = transport.inner.state.read().peers.get(&from).cloned();
+    let Some(peer) = peer else {
         if !context.sink.is_known(from) {
             transport.add_remote(from, wire::text(headers, &wire::X_PEER_URLS));
         }

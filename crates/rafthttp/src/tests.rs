@@ -797,3 +797,39 @@ async fn peer_stays_inactive_while_its_snapshot_is_in_flight() {
     b.sink.answers.send_replace(true);
     until(|| a.transport.active_peers() == 1).await;
 }
+
+#[tokio::test]
+async fn not_found_is_outdated_if_the_peer_has_connected_during_the_dial() {
+    let (a, b) = (node(1, 7).await, node(2, 7).await);
+    // Takes the dials that `a` means for `b`, so that the test decides when they get their 404.
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let next_dial = async || loop {
+        let (mut socket, _) = timeout(WAIT, listener.accept()).await.unwrap().unwrap();
+        let mut request = [0; 4096];
+        let length = socket.read(&mut request).await.unwrap();
+        if request[..length].starts_with(b"GET /raft/stream") {
+            return socket;
+        }
+    };
+    let not_found =
+        b"HTTP/1.1 404 Not Found\r\nX-Server-Version: 3.5.17\r\nContent-Length: 0\r\n\r\n";
+    a.transport.add_peer(MemberId(2), vec![tcp(listener.local_addr().unwrap())]);
+    let (mut outdated, _other_stream) = (next_dial().await, next_dial().await);
+    b.transport.add_peer(MemberId(1), vec![a.url.clone()]);
+    until(|| a.transport.active_peers() == 1).await;
+    let since = a.transport.active_since(MemberId(2));
+
+    outdated.write_all(not_found).await.unwrap();
+    let mut dial = next_dial().await;
+    assert_eq!(a.transport.active_since(MemberId(2)), since);
+
+    // Later ones count. The second stream of `b` may still outdate one of them.
+    for _ in 0..2 {
+        dial.write_all(not_found).await.unwrap();
+        dial = next_dial().await;
+        if a.transport.active_since(MemberId(2)) != since {
+            return;
+        }
+    }
+    panic!("a peer that keeps responding with 404 is still active");
+}

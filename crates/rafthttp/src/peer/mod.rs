@@ -149,6 +149,8 @@ struct Contact {
     /// When a stream, a POST or a snapshot last failed.
     failed_at: Mutex<Option<Instant>>,
     open_streams: AtomicUsize,
+    /// How many streams the peer has dialed here so far.
+    accepted_streams: Mutex<u64>,
     warnings: LogLimiter,
     /// A snapshot is on its way.
     sending: AtomicBool,
@@ -166,6 +168,7 @@ impl Contact {
             active: Mutex::default(),
             failed_at: Mutex::default(),
             open_streams: AtomicUsize::new(0),
+            accepted_streams: Mutex::default(),
             warnings: LogLimiter::new(WARN_INTERVAL),
             sending: AtomicBool::new(false),
             counters,

@@ -19,6 +19,7 @@ use super::super::{
     DIAL_RETRY, STEPS_PENDING_BYTES_MAX, STEPS_PENDING_MAX, StepError, Stepping, wire,
 };
 use super::{Contact, ERROR_TEXT_BYTES_MAX, Stream, precondition};
+use rusd_base::ids::MemberId;
 use rusd_base::url::Url;
 use rusd_obs::log::known;
 
@@ -27,6 +28,8 @@ use rusd_obs::log::known;
 enum DialError {
     #[error("unsupported stream type")]
     Unsupported,
+    #[error("peer {peer} failed to find local node {local}")]
+    NotFound { peer: MemberId, local: MemberId },
     #[error("{0}")]
     Refused(String),
     #[error(transparent)]
@@ -75,8 +78,17 @@ pub(super) async fn read_loop(contact: Arc<Contact>, stream: Stream) {
     // the end of a process closes it.
     let mut was_cut_off = false;
     loop {
+        let accepted_before = *contact.accepted_streams.lock();
         match dial(&contact, stream).await {
             Err(DialError::Unsupported) => {}
+            Err(error @ DialError::NotFound { .. }) => {
+                // A joining peer dials once it knows this member, which outdates its response.
+                // The lock is held so that a stream that arrives now activates it afterwards.
+                let accepted = contact.accepted_streams.lock();
+                if *accepted == accepted_before {
+                    contact.deactivate(&stream, "dial", &error);
+                }
+            }
             Err(error) => {
                 if error.is_refusal() && !was_cut_off {
                     contact.context.sink.refused(contact.id);
@@ -243,10 +255,7 @@ async fn dial_url(
             contact.context.sink.removed_by_peer(contact.id);
             Err(DialError::Refused(known::REMOVED.to_owned()))
         }
-        StatusCode::NOT_FOUND => Err(DialError::Refused(format!(
-            "peer {} failed to find local node {}",
-            contact.id, config.local
-        ))),
+        StatusCode::NOT_FOUND => Err(DialError::NotFound { peer: contact.id, local: config.local }),
         StatusCode::PRECONDITION_FAILED => {
             let text = read_all(body, ERROR_TEXT_BYTES_MAX, config.read_timeout).await?;
             let theirs = wire::text(&head.headers, &wire::X_CLUSTER_ID);

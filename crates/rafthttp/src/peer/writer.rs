@@ -68,6 +68,7 @@ impl StreamWriter {
         let task = writer.contact.context.stream_runtime.spawn(task).abort_handle();
         attached.live = Some((queue, task));
         drop(attached);
+        *writer.contact.accepted_streams.lock() += 1;
         writer.contact.activate();
         tracing::info!(
             "stream-writer-type" = %writer.stream,
