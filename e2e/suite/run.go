@@ -136,7 +136,7 @@ func (r *run) work(going context.Context, s *suite, network string) {
 		r.Unlock()
 		how := result{Test: name, Result: fail, Why: fmt.Sprintf("tier %d is over its limit of %s", t.Number, t.Limit)}
 		if !over {
-			how = runOne(going, r.o, s, name, round, network)
+			how = runTest(going, r.o, s, name, round, network)
 		}
 		if going.Err() != nil {
 			return
@@ -189,6 +189,25 @@ func overLimit(o options, name string, spent map[int]float64) (tier, bool) {
 		}
 	}
 	return last, true
+}
+
+const (
+	// leakSkipMessage is what etcd's RegisterLeakDetection (client/pkg/testutil/leak.go) prints when it skips a test.
+	// It looks only once, so it can find the goroutine that has just read the output of `etcd --version`.
+	leakSkipMessage = "Found leaked goroutined BEFORE test"
+	// maxStarts is the most starts of a test that is skipped for that reason.
+	maxStarts = 3
+)
+
+// runTest runs a test, and starts it again if the leak check skipped it. A failure is never repeated.
+func runTest(going context.Context, o options, s *suite, name string, round int, network string) (r result) {
+	for range maxStarts {
+		r = runOne(going, o, s, name, round, network)
+		if r.Result != skip || !strings.Contains(readTail(filepath.Join(o.out(), r.Log)), leakSkipMessage) {
+			break
+		}
+	}
+	return r
 }
 
 func runOne(going context.Context, o options, s *suite, name string, round int, network string) result {

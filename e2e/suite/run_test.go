@@ -1,8 +1,15 @@
 package main
 
 import (
+	"context"
 	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
 	"testing"
+	"time"
+
+	"rusd/e2e/step"
 )
 
 func TestOnlyHarmless(t *testing.T) {
@@ -43,6 +50,35 @@ func TestWhyFailed(t *testing.T) {
 	} {
 		if got := whyFailed(text, errors.New("exit status 1")); got != want {
 			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}
+
+func TestOnlyATestThatTheLeakCheckSkippedIsStartedAgain(t *testing.T) {
+	const (
+		leak    = "echo '    leak.go:113: Found leaked goroutined BEFORE test appears to have leaked :'; "
+		skipped = "echo '--- SKIP: TestX (0.46s)'"
+	)
+	for name, c := range map[string]struct {
+		script        string
+		times, starts int
+		want          outcome
+	}{
+		"a leak once":       {leak + skipped, 1, 2, pass},
+		"a leak every time": {leak + skipped, 99, maxStarts, skip},
+		"another skip":      {skipped, 1, 1, skip},
+		"a failure":         {leak + "exit 1", 1, 1, fail},
+	} {
+		dir := t.TempDir()
+		o := options{e2e: dir, suite: edition{minor: first, packages: []string{"e2e"}}, deadline: time.Minute}
+		s := &suite{tree: dir, binaries: map[string]string{"e2e": filepath.Join(dir, "e2e.test")}}
+		step.Must(os.MkdirAll(s.cwd("e2e"), 0o755))
+		step.Must(os.MkdirAll(filepath.Join(o.out(), "logs"), 0o755))
+		script := fmt.Sprintf("#!/bin/sh\necho >>starts\nif [ $(wc -l <starts) -le %d ]; then %s; else echo '--- PASS: TestX (1s)'; fi\n", c.times, c.script)
+		step.Must(os.WriteFile(s.binaries["e2e"], []byte(script), 0o755))
+		got := runTest(context.Background(), o, s, "TestX", 0, "")
+		if starts := len(step.Get(os.ReadFile(filepath.Join(s.cwd("e2e"), "starts")))); got.Result != c.want || starts != c.starts {
+			t.Errorf("%s: %s after %d starts, want %s after %d", name, got.Result, starts, c.want, c.starts)
 		}
 	}
 }
