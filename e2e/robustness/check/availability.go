@@ -180,15 +180,19 @@ func (c *checker) measureLeases() {
 		c.counts.Add(history.AllEndpoints, allLeases, 1)
 		c.countIf(isLate, history.AllEndpoints, LateLeases)
 	}
-	versions := versionsOf(c.log)
+	versions, deletions := versionsOf(c.log), c.Deletions()
 	for _, attempt := range c.Locks {
 		c.countIf(attempt.Acquired != 0, attempt.Client, allLocks)
+		if leaseEnd := deletions[history.LeaseKey(c.Prefix, attempt.Lease)]; leaseEnd != 0 && leaseEnd <= attempt.Failed {
+			// The key went with its lease while the call still waited.
+			continue
+		}
 		// The client has abandoned the lease. A key that stays as long would have held the lock for a client that goes on.
 		lastRevision := c.logEnd
 		if events := versions[history.LeaseKey(c.Prefix, attempt.Lease)]; len(events) > 1 {
 			lastRevision = events[len(events)-1].Revision - 1
 		}
 		key := fmt.Sprintf("%s/%x", history.LockName(c.Prefix), attempt.Lease)
-		c.countIf(attempt.Failed && versions.at(key, lastRevision).ModRevision != 0, attempt.Client, OrphanedLockKeys)
+		c.countIf(attempt.Failed != 0 && versions.at(key, lastRevision).ModRevision != 0, attempt.Client, OrphanedLockKeys)
 	}
 }

@@ -180,7 +180,7 @@ func TestEachMetricGrowsWithItsDamage(t *testing.T) {
 		WatchSilence:     func(h *H) { h.Watches[0].Received[find(h, history.Put, true).Revision-2] += time.Minute },
 		CancelledWatches: func(h *H) { h.Watches[0].Cancellations++ },
 		LostSessions:     func(h *H) { h.Leases[lease].LostBy = client },
-		OrphanedLockKeys: func(h *H) { h.Locks[0].Failed = true },
+		OrphanedLockKeys: func(h *H) { h.Locks[0].Failed = tick },
 		LateLeases:       func(h *H) { h.Leases[lease].LastUsed = 0 },
 		StaleBackups:     func(h *H) { h.Backups[0].Revision = 2 },
 		FailedBackups:    func(h *H) { h.Backups[0].Failed = true },
@@ -194,6 +194,16 @@ func TestEachMetricGrowsWithItsDamage(t *testing.T) {
 			if grew := counts[client][metric] > sound[client][metric]; grew != (metric == damaged) {
 				t.Errorf("with more of %q, %q goes from %v to %v", damaged, metric, sound[client][metric], counts[client][metric])
 			}
+		}
+	}
+}
+
+func TestALockThatFailsAfterItsLeaseHasEndedLeavesNoKey(t *testing.T) {
+	for sinceLeaseEnd, want := range map[time.Duration]float64{-tick: 1, tick: 0} {
+		h := record(1)
+		h.Locks[0].Failed = h.Deletions()[history.LeaseKey(prefix, lease)] + sinceLeaseEnd
+		if _, counts := History(h, rules); counts[client][OrphanedLockKeys] != want {
+			t.Errorf("failed %v after the lease's end: %v keys left, want %v", sinceLeaseEnd, counts[client][OrphanedLockKeys], want)
 		}
 	}
 }

@@ -42,7 +42,12 @@ func startLocks(l *Load) {
 // lockRepeatedly abandons the session at the first error: an Unlock that timed out could still delete the key of the
 // session's next Lock.
 func (l *Load) lockRepeatedly(u *user, s session) {
-	defer s.abandon()
+	defer func() {
+		if l.calling.Err() == nil {
+			l.cluster.Timeline.Add("ended lock sessions of "+u.kind, u.home.Name, history.Now())
+		}
+		s.abandon()
+	}()
 	for {
 		sent := history.Now()
 		unlock, err := l.lock(u, s)
@@ -54,8 +59,9 @@ func (l *Load) lockRepeatedly(u *user, s session) {
 			attempt.Acquired = history.Now()
 			cluster.Sleep(s, lockHoldTime)
 			attempt.Released = history.Now()
+		} else if u.kind != history.AllEndpoints {
+			attempt.Failed = history.Now()
 		}
-		attempt.Failed = err != nil && u.kind != history.AllEndpoints
 		l.history.Record(func(h *history.History) { h.Locks = append(h.Locks, attempt) })
 		if err != nil || s.Err() != nil {
 			return

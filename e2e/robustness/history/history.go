@@ -165,8 +165,8 @@ type LockAttempt struct {
 	Lease  int64
 	// The lock was held from Acquired until the holder began to unlock, or saw its session end.
 	Acquired, Released Instant
-	// Failed is set if a call of the Lock service failed while its client still waited.
-	Failed bool
+	// Failed is when a call of the Lock service failed while its client still waited, or 0.
+	Failed Instant
 }
 
 // Backup is one call of Snapshot.
