@@ -231,6 +231,8 @@ impl<A: LogReader, W, R> RaftNode<A, W, R> {
         let mut effects = Vec::from_iter(self.driver.on_persisted(number));
         self.hold_snapshot_messages(&mut effects);
         self.batching.record_write_end();
+        // Before the next tick: a member that is elected until then would transfer its leadership.
+        self.is_stalled = false;
         effects
     }
 

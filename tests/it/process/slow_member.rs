@@ -144,6 +144,21 @@ async fn lock_and_campaign_wait_through_a_long_stall() {
 }
 
 #[tokio::test]
+async fn move_leader_succeeds_right_after_the_stall_of_its_target() {
+    let all = cluster().await;
+    // The election has to precede the target's next tick, which one round can miss.
+    for _ in 0..3 {
+        let [leader, _, slow] = roles(&all).await.map(|at| &all[at]);
+        let target_id = slow.id().await;
+        stall(slow, leader).await;
+        resume(slow);
+        leader.maintenance().move_leader(rpc::MoveLeaderRequest { target_id }).await.unwrap();
+        sleep(MOMENT).await;
+        assert_eq!(all[roles(&all).await[0]].id().await, target_id);
+    }
+}
+
+#[tokio::test]
 async fn lock_waits_through_a_stall_in_which_the_disk_is_full() {
     let all = cluster_with_also("disk-room", "while").await;
     let [leader, _, slow] = roles(&all).await.map(|at| &all[at]);

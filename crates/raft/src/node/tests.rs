@@ -308,6 +308,39 @@ fn standby_leader_transfers_then_acknowledges_nothing_and_catches_up_later() {
 }
 
 #[test]
+fn member_elected_right_after_a_stall_stays_the_leader() {
+    let mut trio = Trio::new();
+    let (began, mut disk, mut healthy) = (trio.now, busy_disk(trio.now), Disk::default());
+    // The first two members commit an entry, whose write hangs on the third.
+    let mut slow = trio.nodes.pop().unwrap();
+    trio.nodes[0].driver.propose(vec!["put".into()]).unwrap();
+    for at in [0, 1, 0] {
+        run(&mut trio.nodes[at], began, &mut healthy);
+        for message in std::mem::take(&mut healthy.mail) {
+            trio.nodes.get_mut(message.to as usize - 1).unwrap_or(&mut slow).step(message).unwrap();
+        }
+    }
+    run(&mut slow, began, &mut disk);
+    trio.now += stalls::STALL_MIN;
+    tick(&mut slow, trio.now, &mut disk).unwrap();
+    assert!(slow.log_health().is_stalled);
+    let published = Lifecycle::default().after(Event::Log(slow.log_health()));
+
+    // The write ends and the member is elected, both before its next tick.
+    let released = slow.on_persisted(*disk.saved.iter().max().unwrap());
+    perform(&mut slow, released, &mut disk);
+    disk.mail.drain(..).for_each(|response| trio.nodes[0].step(response).unwrap());
+    trio.nodes.push(slow);
+    trio.nodes[0].driver.transfer_leader(MemberId(3));
+    trio.settle();
+    assert!(trio.nodes[2].status().is_leader);
+
+    trio.nodes[2].follow_lifecycle(published, &EVERYONE);
+    trio.tick();
+    assert!(trio.nodes[2].status().is_leader, "it gave the leadership away");
+}
+
+#[test]
 fn follower_stops_taking_appends_while_its_store_is_far_behind() {
     const ENTRIES: u64 = 12;
     let mut trio = Trio::new();
