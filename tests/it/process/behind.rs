@@ -120,9 +120,7 @@ async fn behind_member_has_everything_that_the_others_have() {
         }
         members[behind].run(BRIEF).await;
     }
-    let log = members[at].log();
-    let sent = log.matches("\"sent database snapshot\"").count();
-    assert!(sent >= 1, "{log}");
+    members[at].logged("\"sent database snapshot\"").await;
     // What it has is enough to lead.
     members[at].kill();
     let others = [behind, 3 - at - behind];

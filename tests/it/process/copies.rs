@@ -77,7 +77,7 @@ async fn copy_of_a_running_member_starts_elsewhere_and_over_the_original() {
         copy(flags, &copied, &member.data_dir());
         assert_eq!(check(&member), Some(1), "{flags} {is_over_original}");
         member.run("").await;
-        assert!(member.log().contains("ignoring the WAL's sync note"));
+        member.logged("ignoring the WAL's sync note").await;
         // No write is skipped for an index that the database had reached.
         assert_eq!(member.put("new", "v").await.unwrap(), expected + 1);
         member.restart("").await;

@@ -321,9 +321,12 @@ impl Member {
         ElectionClient::new(self.channel())
     }
 
-    /// Everything it has logged, in all its lives.
+    /// The whole lines of its log, across restarts. A running member writes them asynchronously,
+    /// so wait for a line with [`Member::logged`].
     pub fn log(&self) -> String {
-        std::fs::read_to_string(&self.log).unwrap_or_default()
+        let mut log = std::fs::read_to_string(&self.log).unwrap_or_default();
+        log.truncate(log.rfind('\n').map_or(0, |at| at + 1));
+        log
     }
 
     /// Waits until a series has this value.

@@ -60,6 +60,7 @@ async fn a_member_alone_that_was_downgraded_waits_for_the_older_server() {
 #[tokio::test]
 async fn a_member_alone_has_a_version_before_it_has_clients() {
     let member = single("").await;
+    member.logged("ready to serve client requests").await;
     let log = member.log();
     let at = |line| log.find(line).unwrap_or_else(|| panic!("{line} is not in\n{log}"));
     assert!(at("set the cluster version") < at("ready to serve client requests"), "{log}");

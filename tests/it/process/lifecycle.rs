@@ -125,7 +125,7 @@ async fn member_whose_disk_hangs_redirects_go_clients_until_it_has_caught_up() {
     std::fs::remove_file(switch(&all[hung])).unwrap();
     enters(&all[hung], "serving").await;
     go_put(&all[hung]).await.unwrap();
-    assert!(all[hung].log().contains("slow fdatasync"));
+    all[hung].logged("slow fdatasync").await;
 }
 
 #[tokio::test]

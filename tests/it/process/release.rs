@@ -108,6 +108,7 @@ async fn a_directory_of_another_version_names_it() {
 async fn an_unknown_patch_release_is_reported_as_given_with_one_warning() {
     let member = single_with(&["--etcd-version=3.7.99"], "").await;
     assert_eq!(member.status().await.version, "3.7.99");
+    member.logged("does not know the etcd release").await;
     assert_eq!(member.log().matches("does not know the etcd release").count(), 1);
 }
 

@@ -31,7 +31,9 @@ async fn the_log_begins_with_all_settings() {
         "--initial-cluster-token=t",
     ];
     let mut member = single_with(&flags, "").await;
+    member.logged("starting an etcd server").await;
     member.restart("").await;
+    member.until("two starts in the log", async || lines(&member).len() >= 2).await;
     let dir = member.data_dir().display().to_string();
     let client = format!("http://127.0.0.1:{}", member.client_port);
     let cpus = std::thread::available_parallelism().unwrap().get();

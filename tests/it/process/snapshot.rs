@@ -99,7 +99,7 @@ async fn a_member_begins_from_a_database_and_its_log() {
     std::fs::write(&database, &file).unwrap();
     std::fs::remove_dir_all(data.join("fjall")).unwrap();
     member.run("").await;
-    assert!(member.log().contains("imported etcd's database"));
+    member.logged("imported etcd's database").await;
     assert_eq!(member.hash_kv(revision).await.hash, before.hash);
     let revision = member.put_bytes("again".to_owned(), 10).await.unwrap();
     let before = member.hash_kv(revision).await;
