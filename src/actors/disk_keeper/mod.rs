@@ -27,7 +27,7 @@ use crate::actors::node_state::{PublishedDisk, Publisher};
 use crate::actors::rt::{Handles, Life, Restartable};
 use crate::actors::shutdown::{ShutdownHandle, ShutdownReason};
 use rusd_base::clock::Clock;
-use rusd_base::{failpoint, pinned_path};
+use rusd_base::pinned_path;
 use rusd_cluster::space::DiskState;
 use rusd_obs::metrics::metrics;
 use rusd_rafthttp::Transport;
@@ -154,9 +154,7 @@ impl DiskKeeper {
         }
         let wal_bytes = self.deps.spare.reserved_bytes();
         let shortage = *self.shortage.get_or_insert(Shortage { since: now, wal_bytes });
-        // The failpoint stands for a disk that is full under load, so that tests need not write.
-        let is_simulated = shortage.is_lasting(now) && failpoint::io(failpoint::DISK_ROOM).is_err();
-        let needs_space = !self.has_had_space || self.rejected_snapshot.is_some() || is_simulated;
+        let needs_space = !self.has_had_space || self.rejected_snapshot.is_some();
         let conditions = Conditions { wal_bytes, is_freeing, needs_space };
         let is_tolerated = !was_full && shortage.is_tolerated(now, conditions);
         if is_tolerated { DiskState::HasSpace } else { DiskState::Full }

@@ -21,8 +21,25 @@ fn start(member: &mut Member) {
     member.start(&format!("disk-room=return(while {})", switch(member).display()));
 }
 
+/// A transaction that takes more WAL than a full member goes on serving for (1 MiB). No key and no
+/// revision changes, since its put is in the branch that is not taken.
+pub(super) fn txn_over_grace_bytes() -> rpc::TxnRequest {
+    let put = rpc::PutRequest { key: "k".into(), value: vec![0; 1 << 20].into(), ..<_>::default() };
+    let failure = vec![rpc::RequestOp { request: Some(rpc::request_op::Request::RequestPut(put)) }];
+    rpc::TxnRequest { failure, ..Default::default() }
+}
+
+/// Writes through `endpoint` so that `full`, whose disk has no space, stops tolerating that.
+pub(super) async fn exceed_grace_bytes(full: &Member, endpoint: &Member) {
+    full.measures("rusd_disk_full", "1").await;
+    // The member may stop serving before it responds.
+    let _ = endpoint.kv().txn(txn_over_grace_bytes()).await;
+    full.until("out of space", async || !full.status().await.errors.is_empty()).await;
+}
+
 async fn fill(member: &Member) {
     std::fs::write(switch(member), "").unwrap();
+    exceed_grace_bytes(member, member).await;
     member.until("unhealthy", async || !passes(member, "/health").await).await;
 }
 
@@ -57,6 +74,22 @@ async fn assert_alive_but_not_ready(member: &Member) {
     member.until("live", async || passes(member, "/livez").await).await;
     assert!(passes(member, "/health?exclude=NOSPACE&serializable=true").await);
     assert!(!passes(member, "/readyz").await && !passes(member, "/health").await);
+}
+
+#[tokio::test]
+async fn full_member_serves_until_it_has_written_its_grace_bytes() {
+    let member = cluster(1).await.remove(0);
+    std::fs::write(switch(&member), "").unwrap();
+    member.measures("rusd_disk_full", "1").await;
+    for _ in 0..9 {
+        member.put_bytes("k", 100_000).await.unwrap();
+        // Longer than DiskKeeper's interval, so that it sees each write.
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert!(passes(&member, "/health").await);
+    member.put_bytes("k", 200_000).await.unwrap();
+    member.until("unhealthy", async || !passes(&member, "/health").await).await;
+    assert_eq!(member.put("k", "v").await.unwrap_err().message(), NO_SPACE);
 }
 
 #[tokio::test]
@@ -138,9 +171,8 @@ async fn disk_state_ends_with_its_cause_and_leaves_an_operators_alarm() {
     member.put("k", "v").await.unwrap();
 
     let (id, no_space) = (member.id().await, rpc::AlarmType::Nospace as i32);
+    fill(&member).await;
     member.alarm(AlarmAction::Activate, id, no_space).await;
-    std::fs::write(switch(&member), "").unwrap();
-    member.measures("rusd_disk_full", "1").await;
     free(&member);
     member.measures("rusd_disk_full", "0").await;
     assert_eq!(member.put("k", "v").await.unwrap_err().message(), NO_SPACE);
@@ -156,6 +188,7 @@ async fn full_learner_raises_no_alarm() {
     learner.logged("ready to serve client requests").await;
     std::fs::write(switch(&learner), "").unwrap();
     learner.logged("no space left on device").await;
+    exceed_grace_bytes(&learner, &voter).await;
     for _ in 0..50 {
         voter.put("k", "v").await.unwrap();
     }

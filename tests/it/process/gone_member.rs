@@ -1,6 +1,7 @@
 //! A member whose disk is full looks to each protocol like an etcd that has exited.
 
 use super::daemon::{Member, grpc_proxy, roles, single};
+use super::full_disk::exceed_grace_bytes;
 use super::lifecycle::{cluster_with, enters, health, serializable_txn, switch};
 use super::watch::{read, watch};
 use http_body_util::Full;
@@ -25,7 +26,7 @@ async fn cluster() -> Vec<Member> {
 
 async fn fill_disk(member: &Member) {
     std::fs::write(switch(member), "").unwrap();
-    member.until("gone", async || !member.status().await.errors.is_empty()).await;
+    exceed_grace_bytes(member, member).await;
     member.logged("not serving clients").await;
 }
 

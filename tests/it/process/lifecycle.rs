@@ -1,6 +1,7 @@
 //! What clients, probes and operators get from a member that cannot serve.
 
 use super::daemon::{Member, leader, members, roles};
+use super::full_disk::exceed_grace_bytes;
 use rusd::pb::etcdserverpb as rpc;
 use rusd::pb::health::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
@@ -108,6 +109,7 @@ async fn full_member_redirects_clients_and_gives_a_snapshot_only_without_a_quoru
     let mut all = cluster("disk-room", "while").await;
     let [a, b, full] = roles(&all).await;
     std::fs::write(switch(&all[full]), "").unwrap();
+    exceed_grace_bytes(&all[full], &all[a]).await;
     assert_out_of_the_way(&all[full], "out-of-space", "no space left on device").await;
     all[a].kill();
     all[b].kill();

@@ -1,6 +1,7 @@
 //! A member whose disk stalls is slow, and costs its clients nothing else.
 
 use super::daemon::{Member, grpc_proxy, roles};
+use super::full_disk::txn_over_grace_bytes;
 use super::lease::renew;
 use super::lifecycle::{
     cluster_with, enters, from_go, health, serializable_txn, start_cluster, switch,
@@ -160,7 +161,16 @@ async fn move_leader_succeeds_right_after_the_stall_of_its_target() {
 
 #[tokio::test]
 async fn lock_waits_through_a_stall_in_which_the_disk_is_full() {
-    let all = cluster_with_also("disk-room", "while").await;
+    let write_switch = |member: &Member| member.data_dir().with_extension("write-fault");
+    let failpoints = |member: &Member| {
+        format!(
+            "wal-write=return(hang {});wal-sync=return(hang {});disk-room=return(while {})",
+            write_switch(member).display(),
+            switch(member).display(),
+            second_switch(member).display()
+        )
+    };
+    let all = start_cluster(&[], failpoints).await;
     let [leader, _, slow] = roles(&all).await.map(|at| &all[at]);
     for id in 1..=2 {
         leader.grant(id, LONG).await;
@@ -168,9 +178,15 @@ async fn lock_waits_through_a_stall_in_which_the_disk_is_full() {
     lock(leader, 1).await.unwrap().unwrap();
     let waiter = lock(slow, 2);
     slow.measures("etcd_debugging_mvcc_watcher_total", "1").await;
-    stall(slow, leader).await;
-
     std::fs::write(second_switch(slow), "").unwrap();
+    slow.measures("rusd_disk_full", "1").await;
+
+    // One entry hangs twice. Between its write and its fsync it uses up the space.
+    std::fs::write(write_switch(slow), "").unwrap();
+    hang(slow);
+    leader.kv().txn(txn_over_grace_bytes()).await.unwrap();
+    enters(slow, "disk-stalled").await;
+    std::fs::remove_file(write_switch(slow)).unwrap();
     slow.until("gone", async || health(slow, "").await == ServingStatus::NotServing).await;
     std::fs::remove_file(second_switch(slow)).unwrap();
     slow.until("slow again", async || health(slow, "").await == ServingStatus::Serving).await;
