@@ -1,6 +1,7 @@
 //! A member defragments by itself when free space brings its file near the quota.
 
 use super::daemon::{Member, single_with};
+use super::full_disk::txn_over_grace_bytes;
 use rusd::pb::etcdserverpb as rpc;
 use rusd::pb::etcdserverpb::alarm_request::AlarmAction;
 
@@ -80,12 +81,9 @@ async fn auto_defrag_gives_up_before_it_would_throttle_writes() {
         single_with(&["--quota-backend-bytes=150000000"], "checkpoint-write=sleep(1000)").await;
     fill_and_free(&member, 18).await;
     member.logged("starting an automatic defragmentation").await;
-    // The put is in the branch that is not taken, so the log grows and the data does not.
-    let put = rpc::PutRequest { key: "k".into(), value: vec![0; 1 << 20].into(), ..<_>::default() };
-    let failure = vec![rpc::RequestOp { request: Some(rpc::request_op::Request::RequestPut(put)) }];
-    let txn = rpc::TxnRequest { failure, ..Default::default() };
+    // The log grows by 1 MiB each time, and the data does not.
     for _ in 0..130 {
-        member.kv().txn(txn.clone()).await.unwrap();
+        member.kv().txn(txn_over_grace_bytes()).await.unwrap();
     }
     member.measures("rusd_auto_defrag_total{result=\"given_up\"}", "1").await;
     member.logged("writes would soon be throttled").await;

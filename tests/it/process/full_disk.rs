@@ -21,12 +21,18 @@ fn start(member: &mut Member) {
     member.start(&format!("disk-room=return(while {})", switch(member).display()));
 }
 
-/// A transaction that takes more WAL than a full member goes on serving for (1 MiB). No key and no
-/// revision changes, since its put is in the branch that is not taken.
+/// A transaction that takes more WAL than a full member goes on serving for (1 MiB). Its comparison
+/// fails, so no key and no revision changes. It has no put, so a NOSPACE alarm lets it through.
 pub(super) fn txn_over_grace_bytes() -> rpc::TxnRequest {
-    let put = rpc::PutRequest { key: "k".into(), value: vec![0; 1 << 20].into(), ..<_>::default() };
-    let failure = vec![rpc::RequestOp { request: Some(rpc::request_op::Request::RequestPut(put)) }];
-    rpc::TxnRequest { failure, ..Default::default() }
+    let compare = vec![rpc::Compare {
+        key: "absent".into(),
+        target: rpc::compare::CompareTarget::Value as i32,
+        target_union: Some(rpc::compare::TargetUnion::Value(vec![0; 1 << 20].into())),
+        ..Default::default()
+    }];
+    let delete = rpc::DeleteRangeRequest { key: "absent".into(), ..Default::default() };
+    let request = Some(rpc::request_op::Request::RequestDeleteRange(delete));
+    rpc::TxnRequest { compare, success: vec![rpc::RequestOp { request }], failure: Vec::new() }
 }
 
 /// Writes through `endpoint` so that `full`, whose disk has no space, stops tolerating that.
@@ -173,6 +179,19 @@ async fn disk_state_ends_with_its_cause_and_leaves_an_operators_alarm() {
     let (id, no_space) = (member.id().await, rpc::AlarmType::Nospace as i32);
     fill(&member).await;
     member.alarm(AlarmAction::Activate, id, no_space).await;
+    free(&member);
+    member.measures("rusd_disk_full", "0").await;
+    assert_eq!(member.put("k", "v").await.unwrap_err().message(), NO_SPACE);
+    assert_eq!(member.alarm(AlarmAction::Get, 0, 0).await.len(), 1);
+}
+
+#[tokio::test]
+async fn alarm_raised_before_the_disk_fills_outlasts_the_full_disk() {
+    let member = cluster(1).await.remove(0);
+    member.alarm(AlarmAction::Activate, member.id().await, rpc::AlarmType::Nospace as i32).await;
+    fill(&member).await;
+    // The alarm alone makes the member unhealthy, so only the log shows the change of state.
+    member.logged("the quorum needs a member whose disk is full").await;
     free(&member);
     member.measures("rusd_disk_full", "0").await;
     assert_eq!(member.put("k", "v").await.unwrap_err().message(), NO_SPACE);
