@@ -122,11 +122,15 @@ impl<W> Reads<W> {
         self.rounds.drain(..=at).flat_map(|round| round.waiters).collect()
     }
 
-    /// Ends all rounds, which acknowledgements of an older leadership might answer. Returns their
-    /// readers, who are to be told so; `None` if there was no round.
+    /// Ends all rounds, which acknowledgements of an older leadership might answer. Returns the
+    /// readers of the oldest, who are to be told so; `None` if there was no round.
+    ///
+    /// The other readers wait for the next round. etcd has only one round in flight, and fails only
+    /// that (v3.5.17 linearizableReadLoop). Not every client retries that error.
     pub fn fail(&mut self) -> Option<Vec<W>> {
-        let had_rounds = !self.rounds.is_empty();
-        had_rounds.then(|| self.rounds.drain(..).flat_map(|round| round.waiters).collect())
+        let oldest = self.rounds.pop_front()?;
+        self.next.splice(..0, self.rounds.drain(..).flat_map(|round| round.waiters));
+        Some(oldest.waiters)
     }
 }
 
@@ -195,6 +199,21 @@ mod tests {
         assert_eq!([4, 5].map(|id| read(&mut reads, id, 60)), [Some(4), Some(5)]);
         assert_eq!(reads.answered(5), [4, 5]);
         assert_eq!([6, 7].map(|id| read(&mut reads, id, 61)), [Some(6), None]);
+    }
+
+    #[test]
+    fn leader_change_fails_only_the_oldest_round() {
+        let (mut reads, start) = (Reads::default(), Instant::now());
+        for id in 1..=3 {
+            reads.push(id);
+            assert!(reads.begin(start + SLOW_ROUND * id, |_| false, || id.into()).is_some());
+        }
+        reads.push(4);
+        assert_eq!(reads.fail(), Some(vec![1]));
+        assert!(reads.answered(3).is_empty(), "the former leader may have answered");
+        assert_eq!((reads.fail(), reads.waiting()), (None, 3));
+        assert_eq!(reads.begin(start + RETRY, |_| false, || 5), Some(5));
+        assert_eq!(reads.answered(5), [2, 3, 4]);
     }
 
     #[test]

@@ -48,6 +48,7 @@ mod membership;
 mod other_history;
 mod prefix_quota;
 mod quota;
+mod read_index;
 mod recorded_outcomes;
 mod refusals;
 mod release;
