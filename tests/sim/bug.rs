@@ -111,12 +111,23 @@ impl Bug {
             .contains(&self)
     }
 
-    /// Asserts that the first violation is one of `kinds`, which commas separate.
+    /// Asserts that some seed has a violation of one of `kinds`, which commas separate.
+    ///
+    /// A bug can have other effects too, and any change to the server changes which one a seed
+    /// shows. Such a seed is passed over, if it has no violation without the bug.
     fn is_found(self, (first, wanted): Search, kinds: &str) {
-        let mut seeds = (first..).filter(|seed| wanted(Plan::of(*seed))).take(SEEDS_MAX);
-        let run = |seed| Some((seed, crate::world::run(seed, Some(self)).violation?));
-        let (seed, violation) = seeds.find_map(run).expect("no seed finds it");
-        crate::eprint(&format!("{self:?} is found by seed {seed}: {violation}"));
-        assert!(kinds.split(", ").any(|kind| violation.contains(kind)), "want one of: {kinds}");
+        for seed in (first..).filter(|seed| wanted(Plan::of(*seed))).take(SEEDS_MAX) {
+            let Some(violation) = crate::world::run(seed, Some(self)).violation else { continue };
+            crate::eprint(&format!("{self:?} is found by seed {seed}: {violation}"));
+            if kinds.split(", ").any(|kind| violation.contains(kind)) {
+                return;
+            }
+            assert_eq!(
+                crate::world::run(seed, None).violation,
+                None,
+                "seed {seed} without the bug"
+            );
+        }
+        panic!("no seed shows one of: {kinds}");
     }
 }
