@@ -7,6 +7,7 @@ import (
 
 	"rusd/e2e/robustness/check"
 	"rusd/e2e/robustness/clients"
+	"rusd/e2e/robustness/faults"
 	"rusd/e2e/robustness/history"
 )
 
@@ -20,6 +21,39 @@ func (r run) cell(f figure) string {
 		return fmt.Sprintf(format, r.rusd.Counts[f.client][f.metric])
 	}
 	return fmt.Sprintf(format+" / "+format, r.etcd.Counts[f.client][f.metric], r.rusd.Counts[f.client][f.metric])
+}
+
+// whyRepeated returns a line for each void run, and one for each figure in which rusd was clearly worse in some run, with
+// its values in all complete runs. A scenario that passes only when repeated can still point to a bug.
+func whyRepeated(s faults.Scenario, runs []run) (lines []string) {
+	if len(runs) < 2 {
+		return nil
+	}
+	var figures []figure
+	for i, r := range runs {
+		if r.isVoid() {
+			lines = append(lines, fmt.Sprintf("repeated, run %d is void: %s", i+1, r.whyVoid()))
+			continue
+		}
+		for _, f := range r.worse(s) {
+			if !slices.Contains(figures, f) {
+				figures = append(figures, f)
+			}
+		}
+	}
+	for _, f := range figures {
+		lines = append(lines, "repeated, "+f.across(slices.DeleteFunc(slices.Clone(runs), run.isVoid)))
+	}
+	return lines
+}
+
+// across names a figure, and gives its values in each of these runs.
+func (f figure) across(runs []run) string {
+	text := fmt.Sprintf("%s, of %s: etcd / rusd", f.metric, f.client)
+	for _, r := range runs {
+		text += ", " + r.cell(f)
+	}
+	return text
 }
 
 func (r run) isZero(f figure) bool {

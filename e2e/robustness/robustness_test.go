@@ -115,6 +115,21 @@ func TestWrongResultHidesNoComparison(t *testing.T) {
 	}
 }
 
+func TestRepeatedScenarioSaysWhy(t *testing.T) {
+	failing := func(calls float64) run {
+		return run{outcome{Counts: check.Counts{"json": {check.FailedCalls: calls}}}, &outcome{}}
+	}
+	s, aborted := step.Get(versusSyntax.Parse("")), run{failing(99).rusd, &outcome{Aborted: "no port"}}
+	got := strings.Join(whyRepeated(s, []run{failing(60), aborted, failing(70), failing(1)}), "\n")
+	want := "repeated, run 2 is void: etcd: no port\nrepeated, Failed calls, of json: etcd / rusd, 0 / 60, 0 / 70, 0 / 1"
+	if got != want {
+		t.Errorf("want %q, got %q", want, got)
+	}
+	if lines := whyRepeated(s, []run{{rusd: failing(60).rusd}}); lines != nil {
+		t.Errorf("a single run without etcd: %q", lines)
+	}
+}
+
 func TestPresetsReadTheReplayTextsOfEarlierReleases(t *testing.T) {
 	s := step.Get(versusSyntax.Parse("members=5 election-timeout=3s auth=true; hang-fsync; pause m2 after=4s;"))
 	if m := s.Model(); m.Count(cluster.IsVoter) != 5 || !m.Auth || !m.PeerTLS || s.FaultTime() != 2*19*time.Second {

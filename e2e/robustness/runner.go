@@ -167,6 +167,8 @@ func (r *runner) report(t *trial, dir string, elapsed time.Duration) {
 	step.Must(errors.Join(writeTimeline(page, replay, t.failures, t.runs), page.Close()))
 	if len(t.failures) > 0 {
 		result, lines = "FAILED", append(lines, "replay: "+replay, "timeline, next to the logs: "+page.Name())
+	} else {
+		lines = append(lines, whyRepeated(t.scenario, t.runs)...)
 	}
 	for i, played := range t.runs {
 		if r.verbose || len(t.failures) > 0 && i == len(t.runs)-1 {

@@ -189,11 +189,7 @@ func verdict(s faults.Scenario, runs []run) (failures []string, needsRun bool) {
 		return failures, true
 	}
 	for _, f := range suspects {
-		failure := fmt.Sprintf("%s, of %s: etcd / rusd", f.metric, f.client)
-		for _, r := range complete {
-			failure += ", " + r.cell(f)
-		}
-		failures = append(failures, failure)
+		failures = append(failures, f.across(complete))
 	}
 	return failures, false
 }
