@@ -28,6 +28,8 @@ use world::Counts;
 
 /// Seeds of an ordinary run of the tests.
 const SEEDS: u64 = 40;
+/// Further seeds that a test may play until something rare has happened.
+const EXTRA_SEEDS_MAX: usize = 400;
 /// Seeds after which a long run says how far it is.
 const SEEDS_PER_LINE: u64 = 100;
 /// Violations after which a run has seen enough.
@@ -88,6 +90,20 @@ fn play(first: u64, count: u64, bug: Option<Bug>) -> Result<Counts, String> {
     if violations > 0 { Err(format!("{violations} seeds with violations")) } else { Ok(total) }
 }
 
+/// Plays `count` seeds, and further ones until each of these things, separated by commas, has
+/// happened. Any change to the server changes the seeds in which a rare thing does.
+fn play_covering(first: u64, count: u64, things: &str) {
+    let mut total = play(first, count, None).unwrap();
+    for seed in (first + count..).take(EXTRA_SEEDS_MAX) {
+        if things.split(", ").all(|thing| total.get(thing).is_some_and(|count| *count > 0)) {
+            break;
+        }
+        let counts = play(seed, 1, None).unwrap();
+        counts.iter().for_each(|(of, n)| *total.entry(of).or_default() += n);
+    }
+    assert_happened(&total, things);
+}
+
 /// `SEED` is the first seed, `SEEDS` their number; one seed alone tells what happens in it. `BUG`
 /// puts a mistake back, to see which seeds find it.
 #[test]
@@ -137,8 +153,7 @@ fn a_seed_gives_the_same_trace_twice() {
 
 #[test]
 fn damaged_stores_are_exchanged_and_cut_logs_refused() {
-    let total = play(DAMAGE_FROM, SEEDS / 2, None).unwrap();
-    assert_happened(&total, "exchanged, salvaged, cut logs, repairing");
+    play_covering(DAMAGE_FROM, SEEDS / 2, "exchanged, salvaged, cut logs, repairing");
 }
 
 #[test]
@@ -148,19 +163,18 @@ fn a_planted_difference_is_told_within_a_second_and_heals() {
 
 #[test]
 fn lifecycles_keep_the_invariants_with_full_disks_and_rolled_back_logs() {
-    let total = play(LIFECYCLE_FROM, SEEDS, None).unwrap();
-    assert_happened(&total, "disk-stalled, log-behind, out-of-space, serving, starting");
+    let states = "disk-stalled, log-behind, out-of-space, serving, starting";
+    play_covering(LIFECYCLE_FROM, SEEDS, states);
 }
 
 #[test]
 fn slow_leaders_keep_renewed_leases_and_expire_the_others() {
-    let total = play(SLOW_LEADERS_FROM, SEEDS / 2, None).unwrap();
-    assert_happened(&total, "disk-stalled, expired");
+    play_covering(SLOW_LEADERS_FROM, SEEDS / 2, "disk-stalled, expired");
 }
 
 #[test]
 fn self_join_keeps_the_invariants_when_volumes_are_lost() {
-    let total = play(WIPES_FROM, SEEDS, None).unwrap();
-    assert_happened(&total, "founded, joined, wiped, wiped while joining, quorum lost");
-    assert_happened(&total, "stale name, outdated seeds, copied host");
+    let things = "founded, joined, wiped, wiped while joining, quorum lost, stale name, \
+                  outdated seeds, copied host";
+    play_covering(WIPES_FROM, SEEDS, things);
 }
