@@ -209,10 +209,12 @@ pub fn peers(
     let (shared, store) = (core.raft.state().clone(), member.store.clone());
     let hash = Arc::new(move |rev| shared.require_store().and_then(|()| reads.hash_kv(rev)));
     let stores = stores::router(member.stores.clone(), move |asked| store.serve_peer(asked));
-    let keeper = member.disk_keeper.clone();
-    let disks = disk_notice::router(core.transport.clone(), move |id, is_full| {
-        keeper.peer_notice(id, is_full);
-    });
+    let (keeper, state) = (member.disk_keeper.clone(), core.raft.state().clone());
+    let disks = disk_notice::reporting_router(
+        core.transport.clone(),
+        move |id, is_full| keeper.peer_notice(id, is_full),
+        move || state.disk.status().lacks_quorum(state.lifecycle.get()),
+    );
     let pages = http::peer_router(core.clone(), hash);
     let history = member.history.clone();
     let samples = log_sample::router(core.transport.clone(), move |range| history.sample(range));

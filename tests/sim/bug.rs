@@ -66,6 +66,8 @@ bugs! {
     LeasesNotRestored: from(414, |it| it.snapshots), "never expires";
     /// DiskKeeper does not repeat the notice that its disk is full.
     FullNoticeSentOnce: from(LIFECYCLE_FROM, |it| !it.churn), "full disks";
+    /// A full member stays out of Raft although the others have no quorum without it.
+    LackOfQuorumIgnored: from(LIFECYCLE_FROM + 275, rolls_back), "full disks";
     /// A LeaseKeeper that was restarted renews a lease whose revoke is still on its way.
     RevokesForgotten: any(SLOW_LEADERS_FROM), "before its time";
     /// A renewal counts only once the leader has applied all that is committed.

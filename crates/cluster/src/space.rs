@@ -51,14 +51,28 @@ pub struct DiskStatus {
     /// Full members that the quorum does without.
     down: Vec<MemberId>,
     quorum: Quorum,
+    /// Whether the reachable voters with free space are a quorum, whatever they report.
+    reaches_quorum_with_space: bool,
 }
 
 impl DiskStatus {
-    /// Decides for the member `own`.
+    /// Decides for the member `own`, if no peer reports that it lacks a quorum.
     pub fn of(
         members: &Members,
         own: MemberId,
         disk: impl Fn(MemberId) -> DiskState,
+    ) -> DiskStatus {
+        DiskStatus::with_reports(members, own, disk, |_| false)
+    }
+
+    /// Decides for the member `own`. `peer_lacks_quorum` is what a peer's
+    /// [`DiskStatus::lacks_quorum`] has returned. Connections alone do not show that: two peers may
+    /// both reach this member, and not each other.
+    pub fn with_reports(
+        members: &Members,
+        own: MemberId,
+        disk: impl Fn(MemberId) -> DiskState,
+        peer_lacks_quorum: impl Fn(MemberId) -> bool,
     ) -> DiskStatus {
         let is_full = |id: &MemberId| matches!(disk(*id), DiskState::Full | DiskState::Exhausted);
         let peers = members.iter().map(|member| MemberId(member.id)).filter(|id| *id != own);
@@ -68,13 +82,14 @@ impl DiskStatus {
         let quorum = voters.len() / 2 + 1;
         let has_space = |id: &MemberId| disk(*id) == DiskState::HasSpace;
         let successors: Vec<MemberId> = voters.iter().copied().filter(has_space).collect();
-        let full_voters = full.iter().filter(|id| voters.contains(id)).count();
-        let are_needed = successors.len() < quorum && successors.len() + full_voters >= quorum;
+        let reachable = successors.len() + full.iter().filter(|id| voters.contains(id)).count();
+        let reaches_quorum_with_space = successors.len() >= quorum;
+        let counted = || successors.iter().filter(|id| !peer_lacks_quorum(**id));
+        let are_needed = counted().count() < quorum && reachable >= quorum;
         let (needed, down): (Vec<_>, Vec<_>) =
             full.into_iter().partition(|id| are_needed && voters.contains(id));
         let is_voter = voters.contains(&own);
-        let others = successors.iter().filter(|id| **id != own).count();
-        let reachable = successors.len() + full_voters;
+        let others = counted().filter(|id| **id != own).count();
         let quorum = match (is_voter, reachable >= quorum) {
             (true, _) if members.iter().count() == 1 => Quorum::OnlyMember,
             (_, false) => Quorum::Lost,
@@ -82,7 +97,14 @@ impl DiskStatus {
             (_, true) => Quorum::WithoutMember,
         };
         let role = Lifecycle::default().after(Event::Disk(disk(own), quorum)).rules().raft;
-        DiskStatus { is_standby: role == RaftRole::Absent, successors, needed, down, quorum }
+        let is_standby = role == RaftRole::Absent;
+        DiskStatus { is_standby, successors, needed, down, quorum, reaches_quorum_with_space }
+    }
+
+    /// Whether the local member is in no quorum of voters with free space: it reaches too few of
+    /// them, or does not vote itself. Full peers must then not count on it.
+    pub fn lacks_quorum(&self, lifecycle: Lifecycle) -> bool {
+        !self.reaches_quorum_with_space || lifecycle.rules().raft < RaftRole::Voter
     }
 
     /// Whether the cluster has a quorum, and needs the local member for it.
@@ -109,10 +131,11 @@ impl DiskStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::lifecycle::LogHealth;
     use crate::members::{Member, add_change};
 
-    /// Decides for member 1. A letter for each member: space, full, exhausted or unknown, in upper
-    /// case for a learner.
+    /// Decides for member 1. A letter for each member: space, space but lacks a quorum, full,
+    /// exhausted or unknown, in upper case for a learner.
     fn status(disks: &str) -> DiskStatus {
         let mut members = Members::default();
         for (id, disk) in (1..).zip(disks.chars()) {
@@ -121,14 +144,14 @@ mod tests {
             let member = Member { id, peer_urls, is_learner, ..Member::default() };
             members.apply(&add_change(&member)).unwrap();
         }
-        DiskStatus::of(&members, MemberId(1), |id| {
-            match disks.to_lowercase().as_bytes()[id.0 as usize - 1] {
-                b's' => DiskState::HasSpace,
-                b'f' => DiskState::Full,
-                b'e' => DiskState::Exhausted,
-                _ => DiskState::Unknown,
-            }
-        })
+        let letter = |id: MemberId| disks.to_lowercase().as_bytes()[id.0 as usize - 1];
+        let disk = |id| match letter(id) {
+            b's' | b'l' => DiskState::HasSpace,
+            b'f' => DiskState::Full,
+            b'e' => DiskState::Exhausted,
+            _ => DiskState::Unknown,
+        };
+        DiskStatus::with_reports(&members, MemberId(1), disk, |id| letter(id) == b'l')
     }
 
     /// Whether member 1 is in standby, and whether it rejects puts.
@@ -162,5 +185,25 @@ mod tests {
             assert_eq!(decide(disks), (false, true), "{disks}");
         }
         assert_eq!(decide("e"), (true, true));
+    }
+
+    #[test]
+    fn a_full_member_does_not_count_on_peers_that_lack_a_quorum() {
+        for disks in ["fsl", "fll", "fsslu", "fsslf"] {
+            assert_eq!(decide(disks), (false, true), "{disks}");
+        }
+        for disks in ["fsssl", "fssL", "fluuu"] {
+            assert_eq!(decide(disks), (true, false), "{disks}");
+        }
+        assert_eq!(status("elf").successors, [MemberId(2)], "it can still lead");
+    }
+
+    #[test]
+    fn a_member_lacks_a_quorum_if_it_reaches_too_few_with_space_or_does_not_vote() {
+        let voter = Lifecycle::default();
+        let behind = voter.after(Event::Log(LogHealth { is_stalled: false, is_behind: true }));
+        assert!(!status("sfs").lacks_quorum(voter));
+        assert!(status("sfu").lacks_quorum(voter));
+        assert!(status("sfs").lacks_quorum(behind));
     }
 }

@@ -132,6 +132,9 @@ impl DiskKeeper {
         if self.disks.measured(own, now) {
             self.notifier.notify(self.deps.shared.store.members().iter(), is_full);
         }
+        while let Some(response) = self.notifier.next_response() {
+            self.disks.responded(response.peer, response.lacks_quorum, now);
+        }
         self.publish(now);
         life.later(CHECK_INTERVAL, |keeper, life| keeper.check(life));
     }

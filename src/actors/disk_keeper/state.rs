@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How often a full member repeats its notice, and how long its peers believe one.
+/// How often a full member repeats its notice, and how long a notice or its response counts.
 const NOTICE_INTERVAL: Duration = Duration::from_millis(500);
 const NOTICE_LIFETIME: Duration = Duration::from_secs(3);
 /// After a start, a full member counts on peers that are not connected yet for this long. They
@@ -23,12 +23,15 @@ pub struct ClusterDisks {
     notified_at: Option<Instant>,
     /// When each full peer last said so. Only members can, and old entries are dropped.
     full_peers: BTreeMap<MemberId, Instant>,
+    /// When each peer last responded that it lacks a quorum. Empty while this member has space.
+    peers_without_quorum: BTreeMap<MemberId, Instant>,
 }
 
 impl ClusterDisks {
     pub fn new(state: Arc<Publisher<PublishedDisk>>, started_at: Instant) -> ClusterDisks {
         let own = if state.is_disk_full() { DiskState::Full } else { DiskState::HasSpace };
-        ClusterDisks { state, own, started_at, notified_at: None, full_peers: BTreeMap::new() }
+        let (full_peers, peers_without_quorum) = Default::default();
+        ClusterDisks { state, own, started_at, notified_at: None, full_peers, peers_without_quorum }
     }
 
     /// Records the state of this member's disk. Returns whether peers are to be notified of it.
@@ -49,13 +52,23 @@ impl ClusterDisks {
         };
     }
 
+    /// Records a peer's response to a notice: its [`DiskStatus::lacks_quorum`].
+    pub fn responded(&mut self, peer: MemberId, lacks_quorum: bool, now: Instant) {
+        match lacks_quorum {
+            true => self.peers_without_quorum.insert(peer, now),
+            false => self.peers_without_quorum.remove(&peer),
+        };
+    }
+
     /// `connected_since` is `None` for a peer that cannot be reached.
     pub fn publish(&mut self, now: Instant, connected_since: impl Fn(MemberId) -> Option<Instant>) {
         let state = &self.state;
         self.full_peers.retain(|_, at| now - *at < NOTICE_LIFETIME);
-        let awaits_peers =
-            self.own != DiskState::HasSpace && now < self.started_at + PEER_CONNECT_TIME;
-        let status = DiskStatus::of(&state.store.members(), state.member_id, |id| {
+        let is_full = self.own != DiskState::HasSpace;
+        let awaits_peers = is_full && now < self.started_at + PEER_CONNECT_TIME;
+        self.peers_without_quorum
+            .retain(|_, at| is_full && !awaits_peers && now - *at < NOTICE_LIFETIME);
+        let disk = |id| {
             match (connected_since(id), self.full_peers.get(&id)) {
                 _ if id == state.member_id => self.own,
                 (None, _) if awaits_peers => DiskState::HasSpace,
@@ -64,7 +77,10 @@ impl ClusterDisks {
                 (Some(since), Some(at)) if *at >= since => DiskState::Full,
                 (Some(_), _) => DiskState::HasSpace,
             }
-        });
+        };
+        let lacks_quorum = |id| self.peers_without_quorum.contains_key(&id);
+        let status =
+            DiskStatus::with_reports(&state.store.members(), state.member_id, disk, lacks_quorum);
         let (before, quorum) = (Arc::clone(&state.disk.status()), status.quorum());
         if status != *before {
             log_change(&before, &status);

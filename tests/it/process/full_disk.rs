@@ -166,6 +166,27 @@ async fn needed_member_stops_puts_everywhere_until_the_quorum_can_spare_it() {
 }
 
 #[tokio::test]
+async fn full_member_returns_to_raft_if_a_connected_peer_does_not_vote() {
+    let mut all = cluster(3).await;
+    let [sound, full, behind] = roles(&all).await;
+    fill(&all[full]).await;
+    takes_puts(&all[sound]).await;
+    let status = all[sound].status().await;
+    [full, behind, sound].into_iter().for_each(|member| all[member].kill());
+    // As if its disk had been rolled back. It votes again once a later leader has committed.
+    let marker =
+        format!("member/rusd.lost-entry-{:x}-{:x}", status.raft_index + 9, status.raft_term);
+    std::fs::write(all[behind].data_dir().join(marker), "").unwrap();
+    [sound, behind, full].into_iter().for_each(|member| start(&mut all[member]));
+
+    // Without a leader the client ports wait, so a put would not end.
+    let served = tokio::time::timeout(Duration::from_secs(60), takes_puts(&all[sound])).await;
+    served.expect("a leader is elected");
+    all[behind].ready().await;
+    all[full].until("in standby again", async || !passes(&all[full], "/readyz").await).await;
+}
+
+#[tokio::test]
 async fn disk_state_ends_with_its_cause_and_leaves_an_operators_alarm() {
     let mut member = cluster(1).await.remove(0);
     fill(&member).await;

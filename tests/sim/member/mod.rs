@@ -119,6 +119,15 @@ impl Process {
                 self.disks.notified(MemberId(peer), is_full, self.runtime.now());
                 self.publish_disks();
             }
+            Task::NoticeResponse(peer, lacks_quorum) => {
+                let is_ignored = self.facts.bug == Some(Bug::LackOfQuorumIgnored);
+                self.disks.responded(
+                    MemberId(peer),
+                    lacks_quorum && !is_ignored,
+                    self.runtime.now(),
+                );
+                self.publish_disks();
+            }
             Task::Send(_) | Task::SendSnapshot(..) | Task::Exit => {
                 unreachable!("no simulated thread gets this")
             }

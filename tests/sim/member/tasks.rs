@@ -32,6 +32,8 @@ pub enum Task {
     HistoryScanned(Outcome),
     /// A peer reports whether its disk is full.
     DiskNotice(u64, bool),
+    /// A peer responds to such a notice, with whether it lacks a quorum.
+    NoticeResponse(u64, bool),
     Send(Message),
     SendSnapshot(Message, Box<State>),
     /// The member was removed, and exits.
@@ -59,7 +61,7 @@ impl Task {
             Store(_) | SnapshotOpened(_) | StoreOpened(..) | StoreEvent(_) => Thread::Store,
             Leases(_) | LeaseTimer(_) => Thread::LeaseKeeper,
             Watch(_) | Feed(_) | HistoryScanned(_) => Thread::WatchHub,
-            DiskNotice(..) => Thread::DiskKeeper,
+            DiskNotice(..) | NoticeResponse(..) => Thread::DiskKeeper,
             Send(_) | SendSnapshot(..) | Exit => return None,
         })
     }

@@ -25,7 +25,7 @@ impl World {
         }
     }
 
-    /// DiskKeeper's check, and the notices that it sends.
+    /// DiskKeeper's check, the notices that it sends, and their responses.
     pub(super) fn check_disk(&mut self, id: u64) -> Check {
         let is_reachable =
             |peer: &u64| self.process(*peer).is_some() && self.net.connects(id, *peer);
@@ -33,8 +33,13 @@ impl World {
             (Vec::from_iter(self.nodes.keys().copied().filter(is_reachable)), self.disk_state(id));
         let is_due = self.with(id, |process| Ok(process.check_disk(own, &peers)))?;
         for peer in peers.into_iter().filter(|peer| is_due && *peer != id) {
+            let state = self.process(peer).expect("it is reachable").state();
+            let lacks_quorum = state.disk.status().lacks_quorum(state.lifecycle.get());
             for delay in self.net.arrivals(id, peer, &mut self.chance) {
                 self.post_after(delay, peer, Task::DiskNotice(id, own != DiskState::HasSpace));
+                if self.is_awake(peer) && self.net.connects(peer, id) {
+                    self.post_after(2 * delay, id, Task::NoticeResponse(peer, lacks_quorum));
+                }
             }
         }
         self.count(self.process(id).expect("it runs").state().lifecycle.get().state().name());
@@ -51,6 +56,7 @@ impl World {
             (node.out_of_space_until, node.is_exhausted) = (until + 1, false);
         }
         self.until(until)?;
+        ensure!(self.leader().is_some(), "full disks: no member leads");
         // A member that waits for lost entries neither votes nor stays up.
         let is_sound = |id: &u64| self.process(*id).is_some_and(|it| it.ports.lost_entry.is_none());
         if !self.nodes.keys().all(is_sound) {
@@ -61,7 +67,7 @@ impl World {
             let real = DiskStatus::of(process.members(), MemberId(id), |of| self.disk_state(of.0));
             ensure!(**known == real, "full disks: {id} is wrong about them: {known:?}");
         }
-        self.leader().map(drop).ok_or_else(|| "full disks: no member leads".to_owned())
+        Ok(())
     }
 
     pub(super) fn lifecycle_fault(&mut self, id: u64, ids: &[u64]) -> Check {
