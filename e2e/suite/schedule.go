@@ -23,8 +23,8 @@ var timedTests = []*regexp.Regexp{
 	regexp.MustCompile(`^TestKVGet$`),
 	// 15 s for dozens of etcdctl calls, whose passwords the server hashes one by one.
 	regexp.MustCompile(`^TestCtlV3Auth(FromKey|Prefix)Perm$`),
-	// 100 curl processes have 3 s to open their streams.
-	regexp.MustCompile(`^Test(V3Curl|CurlV3)_MaxStreams_ReachLimit_.*_Medium$`),
+	// 100 or more curl processes have 3 s to open their streams.
+	regexp.MustCompile(`^Test(V3Curl|CurlV3)_MaxStreams.*_(Medium|Large)$`),
 	// etcdctl has 200 ms to start and install its signal handler.
 	regexp.MustCompile(`^TestCtlV3(Elect|Lock)$`),
 	// The test closes the backup command's terminal when that exits, and fails unless it has read all output by then.
