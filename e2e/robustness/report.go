@@ -30,11 +30,13 @@ func whyRepeated(s faults.Scenario, runs []run) (lines []string) {
 		return nil
 	}
 	var figures []figure
+	var complete []run
 	for i, r := range runs {
 		if r.isVoid() {
 			lines = append(lines, fmt.Sprintf("repeated, run %d is void: %s", i+1, r.whyVoid()))
 			continue
 		}
+		complete = append(complete, r)
 		for _, f := range r.worse(s) {
 			if !slices.Contains(figures, f) {
 				figures = append(figures, f)
@@ -42,7 +44,7 @@ func whyRepeated(s faults.Scenario, runs []run) (lines []string) {
 		}
 	}
 	for _, f := range figures {
-		lines = append(lines, "repeated, "+f.across(slices.DeleteFunc(slices.Clone(runs), run.isVoid)))
+		lines = append(lines, "repeated, "+f.across(complete))
 	}
 	return lines
 }

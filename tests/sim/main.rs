@@ -41,11 +41,18 @@ fn number(name: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
 }
 
+/// The first of these things, separated by commas, that has not happened.
+fn first_missing<'a>(counts: &Counts, things: &'a str) -> Option<&'a str> {
+    things.split(", ").find(|thing| counts.get(thing).is_none_or(|count| *count == 0))
+}
+
 /// Asserts that each of these things, separated by commas, has happened.
 fn assert_happened(counts: &Counts, things: &str) {
-    for thing in things.split(", ") {
-        assert!(counts.get(thing).is_some_and(|count| *count > 0), "no {thing}: {counts:?}");
-    }
+    assert_eq!(first_missing(counts, things), None, "{counts:?}");
+}
+
+fn add_counts(total: &mut Counts, counts: &Counts) {
+    counts.iter().for_each(|(of, n)| *total.entry(of).or_default() += n);
 }
 
 /// Plays a seed; a panic is a violation, too.
@@ -68,7 +75,7 @@ fn play(first: u64, count: u64, bug: Option<Bug>) -> Result<Counts, String> {
             let played = play_one(seed, bug);
             let (total, seeds, violations) = &mut *sums.lock().unwrap();
             match played {
-                Ok(counts) => counts.iter().for_each(|(of, n)| *total.entry(of).or_default() += n),
+                Ok(counts) => add_counts(total, &counts),
                 Err(violation) => {
                     eprint(&format!("SEED={seed}: {violation}; {:?}", Plan::of(seed)));
                     *violations += 1;
@@ -95,11 +102,10 @@ fn play(first: u64, count: u64, bug: Option<Bug>) -> Result<Counts, String> {
 fn play_covering(first: u64, count: u64, things: &str) {
     let mut total = play(first, count, None).unwrap();
     for seed in (first + count..).take(EXTRA_SEEDS_MAX) {
-        if things.split(", ").all(|thing| total.get(thing).is_some_and(|count| *count > 0)) {
+        if first_missing(&total, things).is_none() {
             break;
         }
-        let counts = play(seed, 1, None).unwrap();
-        counts.iter().for_each(|(of, n)| *total.entry(of).or_default() += n);
+        add_counts(&mut total, &play(seed, 1, None).unwrap());
     }
     assert_happened(&total, things);
 }
