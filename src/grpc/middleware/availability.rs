@@ -161,6 +161,16 @@ pub(super) fn admit<B>(
     Ok(())
 }
 
+/// The status for an admitted call that requires a leader, at a member that knows none. A member
+/// that is out of Raft knows none although the others have one, and no client repeats a Txn after
+/// `no leader`. So a call that [`admit`] has left to its handler gets its rejection instead.
+pub(super) fn no_leader_status<B>(method: &Method, request: &Request<B>) -> Status {
+    match request.extensions().get::<Rejection>() {
+        Some(rejection) if kind_of(method) == CallKind::Local => rejection.status(),
+        _ => Error::NoLeader.into(),
+    }
+}
+
 /// Whether a call is sure to wait until a stalled disk is back.
 fn waits_for_disk(context: &GrpcContext, method: &Method, headers: &HeaderMap) -> bool {
     let needs_no_disk =

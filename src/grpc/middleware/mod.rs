@@ -84,7 +84,7 @@ pub async fn intercept<B, F: Future<Output = Response<Body>>>(
     let admitted = rejection.map_or(Ok(()), |rejection| {
         availability::admit(context, lifecycle, method, &mut request, rejection)
     });
-    if let Err(status) = admitted.and_then(|()| check(context, method, request.headers())) {
+    if let Err(status) = admitted.and_then(|()| check(context, method, &request)) {
         options.observer.refused(method, status.code());
         let (activity, peer) = (options.activity.clone(), request.extensions().get());
         let record = CallRecord::new(activity, method, peer, SystemClock.now());
@@ -192,8 +192,8 @@ fn reject(status: Status) -> Response<ResponseBody> {
 
 /// The checks of etcd's interceptors. A learner also rejects a linearizable Range and a health
 /// check of the whole server, which only their services can recognise.
-fn check(context: &GrpcContext, method: &Method, headers: &HeaderMap) -> Result<(), Status> {
-    let raft = context.node.raft_status();
+fn check<B>(context: &GrpcContext, method: &Method, request: &Request<B>) -> Result<(), Status> {
+    let (raft, headers) = (context.node.raft_status(), request.headers());
     if raft.is_learner && !served_by_learner(method) {
         return Err(Error::NotSupportedForLearner.into());
     }
@@ -201,7 +201,7 @@ fn check(context: &GrpcContext, method: &Method, headers: &HeaderMap) -> Result<
     let kind = if method.kind == Kind::Unary { "unary" } else { "stream" };
     context.options.observer.client_request(kind, version.unwrap_or("unknown"));
     if requires_leader(headers) && raft.leader.0 == 0 {
-        return Err(Error::NoLeader.into());
+        return Err(availability::no_leader_status(method, request));
     }
     Ok(())
 }

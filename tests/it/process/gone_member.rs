@@ -2,11 +2,12 @@
 
 use super::daemon::{Member, grpc_proxy, roles, single};
 use super::full_disk::exceed_grace_bytes;
-use super::lifecycle::{cluster_with, enters, health, serializable_txn, switch};
+use super::lifecycle::{cluster_with, enters, from_go, health, serializable_txn, switch};
 use super::watch::{read, watch};
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use rusd::pb::etcdserverpb as rpc;
 use rusd::pb::health::health_check_response::ServingStatus;
 use rusd::pb::health::{HealthCheckRequest, health_client::HealthClient};
 use rustix::process::Signal;
@@ -64,6 +65,31 @@ async fn until_closed(mut stream: TcpStream) -> String {
     let mut text = String::new();
     timeout(PATIENCE, stream.read_to_string(&mut text)).await.expect("it stays open").unwrap();
     text
+}
+
+#[tokio::test]
+async fn calls_that_require_a_leader_are_redirected_by_a_full_member() {
+    fn with_leader<T>(message: T) -> tonic::Request<T> {
+        let mut request = from_go(message);
+        request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+        request
+    }
+    let all = cluster().await;
+    let full = &all[roles(&all).await[2]];
+    fill_disk(full).await;
+    full.until("without a leader", async || full.status().await.leader == 0).await;
+
+    let range = rpc::RangeRequest { key: "k".into(), ..Default::default() };
+    for rejected in [
+        full.kv().txn(with_leader(rpc::TxnRequest::default())).await.unwrap_err(),
+        full.kv().range(with_leader(range)).await.unwrap_err(),
+    ] {
+        assert_eq!(rejected.message(), "there is no connection available");
+    }
+    let json = send(full, "POST /v3/kv/txn", "Grpc-Metadata-Hasleader: true\r\n", "{}").await;
+    assert_eq!(until_closed(json).await, "");
+    let status = full.maintenance().status(with_leader(rpc::StatusRequest {})).await;
+    assert_eq!(status.unwrap_err().message(), "etcdserver: no leader");
 }
 
 #[tokio::test]
