@@ -71,8 +71,6 @@ pub struct DiskKeeper {
     shortage: Option<Shortage>,
     /// Whether the log and the metric say that the disk is full. The member may still serve.
     reports_full: bool,
-    /// False while a member that has started on a full disk waits for space.
-    has_had_space: bool,
 }
 
 impl DiskKeeper {
@@ -84,7 +82,6 @@ impl DiskKeeper {
             surplus: None,
             shortage: None,
             reports_full: false,
-            has_had_space: false,
             deps,
         }
     }
@@ -152,12 +149,11 @@ impl DiskKeeper {
         }
         if wal_has_space && space::has_room(&self.deps.dir, snapshot_bytes, margins) {
             (self.rejected_snapshot, self.shortage) = (None, None);
-            self.has_had_space = true;
             return DiskState::HasSpace;
         }
         let wal_bytes = self.deps.spare.reserved_bytes();
         let shortage = *self.shortage.get_or_insert(Shortage { since: now, wal_bytes });
-        let needs_space = !self.has_had_space || self.rejected_snapshot.is_some();
+        let needs_space = self.rejected_snapshot.is_some();
         let conditions = Conditions { wal_bytes, is_freeing, needs_space };
         let is_tolerated = !was_full && shortage.is_tolerated(now, conditions);
         if is_tolerated { DiskState::HasSpace } else { DiskState::Full }

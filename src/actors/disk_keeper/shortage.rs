@@ -11,6 +11,9 @@ const GRACE_TIME: Duration = Duration::from_secs(2);
 /// The WAL that may be written during a shortage, unless surplus is being deleted. The rest is kept
 /// for the deletions and elections of a member that stays full.
 const GRACE_BYTES: u64 = 1024 * 1024;
+/// With less unused WAL than this, none is written during a shortage. Each start on a full disk
+/// begins a new shortage, so a member that keeps restarting would otherwise use all of it.
+const GRACE_WAL_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
 /// A time in which the disk has less than its reserve.
 #[derive(Clone, Copy)]
@@ -27,7 +30,7 @@ pub(super) struct Conditions {
     pub wal_bytes: u64,
     /// Surplus is being deleted.
     pub is_freeing: bool,
-    /// The member has started on this disk, or a leader's snapshot did not fit on it.
+    /// A leader's snapshot did not fit on the disk.
     pub needs_space: bool,
 }
 
@@ -39,8 +42,9 @@ impl Shortage {
 
     /// Whether the member goes on as if it had space.
     pub fn is_tolerated(&self, now: Instant, it: Conditions) -> bool {
-        let has_wal = !it.needs_space && self.wal_bytes.saturating_sub(it.wal_bytes) < GRACE_BYTES;
-        has_wal || it.is_freeing && !self.is_lasting(now)
+        let written = self.wal_bytes.saturating_sub(it.wal_bytes);
+        let has_wal = written < GRACE_BYTES && it.wal_bytes >= GRACE_WAL_BYTES_MIN;
+        has_wal && !it.needs_space || it.is_freeing && !self.is_lasting(now)
     }
 }
 
@@ -51,9 +55,9 @@ mod tests {
 
     #[test]
     fn a_shortage_is_tolerated_until_its_part_of_the_wal_is_used() {
-        let shortage = Shortage { since: SystemClock.now(), wal_bytes: 2 * GRACE_BYTES };
-        let quiet = Conditions { wal_bytes: GRACE_BYTES + 1, ..Conditions::default() };
-        let busy = Conditions { wal_bytes: GRACE_BYTES, ..quiet };
+        let shortage = Shortage { since: SystemClock.now(), wal_bytes: 32 * GRACE_BYTES };
+        let quiet = Conditions { wal_bytes: 31 * GRACE_BYTES + 1, ..Conditions::default() };
+        let busy = Conditions { wal_bytes: 31 * GRACE_BYTES, ..quiet };
         // Whether it is tolerated just before the grace time ends, and from then on.
         let table = [
             (quiet, true, true),
@@ -66,5 +70,15 @@ mod tests {
             assert_eq!(after(GRACE_TIME - Duration::from_millis(1)), early, "row {row}");
             assert_eq!([after(GRACE_TIME), after(1000 * GRACE_TIME)], [late; 2], "row {row}");
         }
+    }
+
+    #[test]
+    fn a_shortage_that_begins_with_little_wal_is_not_tolerated() {
+        let is_tolerated = |wal_bytes| {
+            let shortage = Shortage { since: SystemClock.now(), wal_bytes };
+            shortage.is_tolerated(shortage.since, Conditions { wal_bytes, ..Conditions::default() })
+        };
+        assert!(is_tolerated(GRACE_WAL_BYTES_MIN));
+        assert!(!is_tolerated(GRACE_WAL_BYTES_MIN - 1));
     }
 }

@@ -112,6 +112,7 @@ async fn a_full_disk_refuses_puts_until_there_is_room() {
     let mut member = single_with(&["--snapshot-count=5"], "").await;
     member.put("k", "v").await.unwrap();
     member.stop().await;
+    super::full_disk::shrink_wal_reserve(&member);
     member.run("disk-room=return(ENOSPC)").await;
     let alarms = async || member.alarm(AlarmAction::Get, 0, 0).await;
     member.until("an alarm", async || !alarms().await.is_empty()).await;

@@ -21,6 +21,14 @@ fn start(member: &mut Member) {
     member.start(&format!("disk-room=return(while {})", switch(member).display()));
 }
 
+/// Leaves a stopped member as many starts on a full disk would: with too little preallocated WAL
+/// to go on serving for 1 MiB (less than 16 MiB).
+pub(super) fn shrink_wal_reserve(member: &Member) {
+    let segment = names(member, "wal", ".wal").into_iter().max().unwrap();
+    let file = std::fs::File::options().write(true).open(segment).unwrap();
+    file.set_len(16 << 20).unwrap();
+}
+
 /// A transaction that takes more WAL than a full member goes on serving for (1 MiB). Its comparison
 /// fails, so no key and no revision changes. It has no put, so a NOSPACE alarm lets it through.
 pub(super) fn txn_over_grace_bytes() -> rpc::TxnRequest {
@@ -99,6 +107,43 @@ async fn full_member_serves_until_it_has_written_its_grace_bytes() {
 }
 
 #[tokio::test]
+async fn members_that_start_on_full_disks_serve_until_they_have_written_their_grace_bytes() {
+    let mut all = cluster(3).await;
+    for member in &mut all {
+        member.stop().await;
+        std::fs::write(switch(member), "").unwrap();
+    }
+    all.iter_mut().for_each(start);
+    for member in &all {
+        member.ready().await;
+        member.measures("rusd_disk_full", "1").await;
+        member.put("k", "v").await.unwrap();
+    }
+    exceed_grace_bytes(&all[0], &all[0]).await;
+    refuses_puts(&all[1]).await;
+}
+
+#[tokio::test]
+async fn restarts_on_a_full_disk_leave_wal_for_deletes() {
+    let mut member = cluster(1).await.remove(0);
+    std::fs::write(switch(&member), "").unwrap();
+    let mut puts = 0;
+    loop {
+        member.kill();
+        start(&mut member);
+        member.ready().await;
+        match member.put_bytes("k", 1_000_000).await {
+            Ok(_) => puts += 1,
+            Err(refusal) => break assert_eq!(refusal.message(), NO_SPACE),
+        }
+    }
+    // Each start takes 4 MiB of the segment's 64 MB, and each put 1 MB, until 16 MiB are left.
+    assert_eq!(puts, 9);
+    let delete = rpc::DeleteRangeRequest { key: "k".into(), ..Default::default() };
+    assert_eq!(member.kv().delete_range(delete).await.unwrap().into_inner().deleted, 1);
+}
+
+#[tokio::test]
 async fn full_leader_stands_by_while_the_others_write_and_catches_up() {
     let mut all = cluster(3).await;
     let [full, a, b] = roles(&all).await;
@@ -121,6 +166,7 @@ async fn full_leader_stands_by_while_the_others_write_and_catches_up() {
     assert_eq!(refusal.message(), "etcdserver: unhealthy cluster");
 
     all[full].kill();
+    shrink_wal_reserve(&all[full]);
     start(&mut all[full]);
     assert_alive_but_not_ready(&all[full]).await;
     let revision = all[a].put("while", "full").await.unwrap();
@@ -136,6 +182,7 @@ async fn restarted_full_member_waits_for_its_peers_before_it_spends_its_reserve(
     fill(&all[full]).await;
     all[full].kill();
     all[down].kill();
+    shrink_wal_reserve(&all[full]);
     let started = Instant::now();
     start(&mut all[full]);
     all[full].until("needed", async || passes(&all[full], "/readyz").await).await;
@@ -177,6 +224,7 @@ async fn full_member_returns_to_raft_if_a_connected_peer_does_not_vote() {
     let marker =
         format!("member/rusd.lost-entry-{:x}-{:x}", status.raft_index + 9, status.raft_term);
     std::fs::write(all[behind].data_dir().join(marker), "").unwrap();
+    shrink_wal_reserve(&all[full]);
     [sound, behind, full].into_iter().for_each(|member| start(&mut all[member]));
 
     // Without a leader the client ports wait, so a put would not end.
