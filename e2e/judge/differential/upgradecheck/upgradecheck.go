@@ -287,10 +287,11 @@ func (c *cluster) lower(version string) {
 	harness.StopAll(c.nodes)
 }
 
-// members are those that a member knows, without what each says of itself.
+// members returns a member's list of IDs, peer URLs and learner flags. The read is linearizable, since a follower
+// responds to a promotion that it forwarded before it has applied it.
 func members(n *harness.Node) string {
 	var all []string
-	for _, m := range step.Get(harness.Ask[*pb.MemberListResponse](n, &pb.MemberListRequest{})).Members {
+	for _, m := range step.Get(harness.Ask[*pb.MemberListResponse](n, &pb.MemberListRequest{Linearizable: true})).Members {
 		all = append(all, fmt.Sprintf("%x %v learner: %v", m.ID, m.PeerURLs, m.IsLearner))
 	}
 	slices.Sort(all)
