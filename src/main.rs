@@ -30,6 +30,7 @@ fn main() {
         Invocation::Command(command) => run(*command, extensions),
         Invocation::Audit(options) => rusd_tools::audit::run(&options),
         Invocation::Cluster(options) => rusd_tools::cluster::run(&options),
+        Invocation::History(command) => command.run(),
     };
     rusd_obs::log::exit(code);
 }

@@ -35,7 +35,10 @@ pub mod cli {
 
 pub mod history {
     pub use rusd_history::time_spec as when;
-    pub use rusd_history::*;
+    pub use rusd_history::{
+        Console, Error, Result, archive, keys, member, record, save, show, snapshot_file, target,
+        time_spec, undo,
+    };
 }
 
 pub mod obs {

@@ -1,276 +1,257 @@
-//! Which file of a target holds what.
-//!
-//! ```text
-//! format                            the version
-//! stretches/S/pieces/G/N            piece N, in groups of a thousand
-//! stretches/S/bases/ID/N            part N of a base
-//! stretches/S/bases/ID/manifest     written last, removed first
-//! ```
+//! A history in its target: reads, writes and removes single files. `run` has their names.
 
-use super::format::{self, Base, Block, FORMAT, Index, Position};
-use super::target::{self, Habits, Target};
-use super::{Error, Result};
+mod open;
+mod survey;
+
+pub(crate) use open::{Format, create, open};
+
+use crate::codec::{BlockSizes, Codec, DecodeError};
+use crate::encryption::Keyring;
+use crate::format::{AuthState, Block, Index, Lineage, Manifest, Position};
+use crate::run::{GROUP_SEGMENTS, RunId};
+use crate::target::{self, Habits, Target};
+use crate::{Error, Result};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::ops::Range;
 use std::sync::Arc;
 
-const FORMAT_FILE: &str = "format";
-const STRETCHES: &str = "stretches";
-/// Pieces in a folder: what S3 lists in one answer.
-const GROUP_PIECES: u64 = 1000;
-/// What is read first of a file whose index is wanted; most are shorter.
-const INDEX_GUESS_BYTES: usize = 128 << 10;
+/// Bytes that are read first of a block. Most segments are shorter, and take only this request.
+const START_BYTES: usize = 256 << 10;
 
 /// A target with a history in it. Clones are the same; all calls block.
 #[derive(Clone)]
 pub struct Archive {
     target: Arc<dyn Target>,
     place: Arc<str>,
+    codec: Codec,
+    /// The file `format` was missing, and the format was taken from a segment.
+    lacks_format: bool,
 }
 
-/// The number of a stretch, from 1, which names its files.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct StretchId(pub u64);
+/// The rows of a small bucket.
+pub(crate) type Table = BTreeMap<Bytes, Bytes>;
 
-/// A stretch as it was found.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Stretch {
-    pub id: StretchId,
-    /// Of its last piece that can be read; the default if there is none.
-    pub end: Position,
-    /// A piece behind that cannot be read, so that nothing can be added.
-    pub is_torn: bool,
-    /// Oldest first.
-    pub bases: Vec<Base>,
-    /// Ids of bases without a manifest that can be used.
-    pub unfinished: Vec<u64>,
-    /// What was found damaged, for people.
-    pub damage: Vec<String>,
+/// The first bytes of a block's file, or all of them.
+pub(crate) struct BlockStart {
+    bytes: Bytes,
+    pub sizes: BlockSizes,
 }
 
-impl Stretch {
-    /// The numbers of the pieces that stay as long as its bases do.
-    pub fn pieces(&self) -> Range<u64> {
-        self.bases.first().map_or(0, |base| base.after.piece)..self.end.piece + 1
-    }
+/// The rows of a block whose index is decoded.
+pub(crate) struct EncodedRows {
+    /// `None` if they are yet to be read.
+    bytes: Option<Bytes>,
+    pub sizes: BlockSizes,
+}
 
-    /// Its newest revision. Only where pieces were lost is that a base's.
-    pub fn newest(&self) -> i64 {
-        self.bases.last().map_or(0, |base| base.revision).max(self.end.revision)
+impl BlockStart {
+    pub fn is_whole(&self) -> bool {
+        self.sizes.file_end.is_some_and(|end| end <= self.bytes.len())
     }
 }
 
-impl StretchId {
-    pub fn piece(self, number: u64) -> String {
-        format!("{}/{number:012}", self.group(number / GROUP_PIECES))
-    }
-
-    pub fn part(self, base: &Base, number: u64) -> String {
-        format!("{}/{number:06}", self.base(base.id))
-    }
-
-    fn folder(self) -> String {
-        format!("{STRETCHES}/{:06}", self.0)
-    }
-
-    fn pieces(self) -> String {
-        format!("{}/pieces", self.folder())
-    }
-
-    fn group(self, group: u64) -> String {
-        format!("{}/{group:09}", self.pieces())
-    }
-
-    fn bases(self) -> String {
-        format!("{}/bases", self.folder())
-    }
-
-    fn base(self, id: u64) -> String {
-        format!("{}/{id}", self.bases())
-    }
-
-    fn manifest(self, id: u64) -> String {
-        format!("{}/manifest", self.base(id))
+impl EncodedRows {
+    pub fn is_read(&self) -> bool {
+        self.bytes.is_some()
     }
 }
 
 impl Archive {
-    /// The history in a folder or at `s3://…`; an error if there is none, or one of another format.
+    /// The history in a folder or at `s3://…`; an error if there is none, or one of an unknown
+    /// format. Of an encrypted one, only the overview can be read.
     pub fn open(place: &str) -> Result<Archive> {
-        let archive = Archive { target: target::open(place)?.into(), place: place.into() };
-        archive.check_format()?;
-        Ok(archive)
+        open(target::open(place)?.into(), place, Keyring::default())
     }
 
-    /// The same for a recorder, which begins one where there is none.
+    /// The same for a recorder, which begins one where there is none. It is not encrypted.
     pub fn create(place: &str) -> Result<Archive> {
-        let archive = Archive { target: target::open(place)?.into(), place: place.into() };
-        archive.mark()?;
-        if archive.write(FORMAT_FILE, FORMAT.into())? {
-            return Err(Error::Refused(format!(
-                "{place} overwrites objects in spite of If-None-Match, so a history is not safe \
-                 there; a newer version of its server may do"
-            )));
-        }
-        Ok(archive)
+        create(target::open(place)?.into(), place, Keyring::default())
     }
 
-    /// Writes down the format, unless that is done.
-    pub(super) fn mark(&self) -> Result<()> {
-        match self.read(FORMAT_FILE, None) {
-            Err(Error::Damaged { .. }) => self.write(FORMAT_FILE, FORMAT.into()).map(drop)?,
-            read => read.map(drop)?,
-        }
-        self.check_format()
-    }
-
-    pub(super) fn habits(&self) -> Habits {
+    pub(crate) fn habits(&self) -> Habits {
         self.target.habits()
     }
 
-    /// All stretches that have a piece, the most recently written last. That is not the order of
-    /// their ids, since a cluster that comes back continues its stretch. Those of one cluster keep
-    /// that order, although a second recorder may append to an older one for a while.
-    pub(super) fn stretches(&self) -> Result<Vec<Stretch>> {
-        let (mut found, mut cluster_times) = (Vec::new(), BTreeMap::new());
-        for id in self.numbers(STRETCHES)? {
-            let Some(stretch) = self.stretch(StretchId(id))? else { continue };
-            let time_ms = cluster_times.entry(stretch.end.cluster_id).or_insert(i64::MIN);
-            *time_ms = stretch.end.time_ms.max(*time_ms);
-            found.push((*time_ms, stretch));
+    pub(crate) fn format(&self) -> Format {
+        match self.codec {
+            Codec::Plain => Format::Plain,
+            Codec::Encrypted(_) => Format::Encrypted,
         }
-        found.sort_by_key(|(time_ms, stretch)| (*time_ms, stretch.id));
-        Ok(found.into_iter().map(|(_, stretch)| stretch).collect())
     }
 
-    /// The index of a block, without reading its rows.
-    pub(super) fn index(&self, name: &str) -> Result<Index> {
-        let mut file = self.read(name, Some(INDEX_GUESS_BYTES))?;
-        if let Some(bytes) = format::section_bytes(&file).filter(|bytes| *bytes > file.len()) {
-            file = self.read(name, Some(bytes))?;
+    /// Whether keys and values are out of reach, for lack of any identity.
+    pub(crate) fn is_locked(&self) -> bool {
+        matches!(&self.codec, Codec::Encrypted(keyring) if !keyring.can_decrypt())
+    }
+
+    pub(crate) fn is_writable(&self) -> bool {
+        !matches!(&self.codec, Codec::Encrypted(keyring) if !keyring.can_encrypt())
+    }
+
+    /// What a reader should know about the history as a whole.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let name = self.full(open::FORMAT_FILE);
+        self.lacks_format.then(|| format!("{name} is missing; the other files show the format"))
+    }
+
+    pub(crate) fn block_start(&self, name: &str) -> Result<BlockStart> {
+        let bytes = self.read(name, Some(START_BYTES))?;
+        Ok(BlockStart { sizes: self.codec.sizes(&bytes), bytes })
+    }
+
+    /// Decodes the index of a block, and first reads the rest of it if `start` ends too soon.
+    pub(crate) fn index_from(&self, name: &str, start: BlockStart) -> Result<(Index, EncodedRows)> {
+        let is_whole = start.is_whole();
+        let BlockStart { mut bytes, sizes } = start;
+        if sizes.index_end > bytes.len() {
+            bytes = self.read(name, Some(sizes.index_end))?;
         }
-        format::take_section(name, &mut file).map_err(|why| self.damaged(name, why))
+        let index = self.codec.take_index(name, &mut bytes).map_err(self.undecodable(name))?;
+        Ok((index, EncodedRows { bytes: is_whole.then_some(bytes), sizes }))
     }
 
-    pub(super) fn block(&self, name: &str) -> Result<Block> {
-        Block::decode(name, self.read(name, None)?).map_err(|why| self.damaged(name, why))
+    /// Decodes the rows of a block, and first reads them if that is needed.
+    pub(crate) fn rows(&self, name: &str, index: &Index, rows: EncodedRows) -> Result<Vec<Bytes>> {
+        match rows.bytes {
+            Some(rest) => self.codec.decode_rows(name, index, rest).map_err(self.undecodable(name)),
+            None => Ok(self.block(name)?.rows),
+        }
     }
 
-    /// Adds a piece. Where the stretch stands with the piece of that number, which is another
+    pub(crate) fn index(&self, name: &str) -> Result<Index> {
+        Ok(self.index_from(name, self.block_start(name)?)?.0)
+    }
+
+    pub(crate) fn block(&self, name: &str) -> Result<Block> {
+        let mut file = self.read(name, None)?;
+        let index = self.codec.take_index(name, &mut file).map_err(self.undecodable(name))?;
+        let rows = self.codec.decode_rows(name, &index, file).map_err(self.undecodable(name))?;
+        Ok(Block { index, rows })
+    }
+
+    /// The position after a segment. It needs no identity.
+    pub(crate) fn position(&self, run: RunId, number: u64) -> Result<Position> {
+        let name = &run.segment(number);
+        let front = match self.codec {
+            Codec::Plain => self.index(name)?,
+            Codec::Encrypted(_) => Codec::decode_front(name, self.block_start(name)?.bytes)
+                .map_err(self.undecodable(name))?,
+        };
+        Ok(front.position)
+    }
+
+    /// Verifies the checksums of a whole block, and returns its position. It needs no identity.
+    pub(crate) fn check_block(&self, name: &str) -> Result<Position> {
+        self.codec.check_block(name, self.read(name, None)?).map_err(self.undecodable(name))
+    }
+
+    /// `None` for a snapshot of an older recorder.
+    pub(crate) fn lineage(&self, run: RunId, snapshot: &Manifest) -> Result<Option<Lineage>> {
+        let name = &run.manifest(snapshot.id);
+        self.codec.decode_lineage(name, self.read(name, None)?).map_err(self.undecodable(name))
+    }
+
+    /// Reads a small bucket of a snapshot.
+    pub(crate) fn table(&self, run: RunId, snapshot: &Manifest, bucket: &[u8]) -> Result<Table> {
+        let mut table = Table::new();
+        for number in snapshot.parts_of(bucket) {
+            let part = self.block(&run.part(snapshot.id, number))?;
+            table.extend(part.iter().map(|(change, row)| (change.key.clone(), row.clone())));
+        }
+        Ok(table)
+    }
+
+    /// The state of authentication in a snapshot. It needs no identity.
+    pub(crate) fn auth_state(&self, run: RunId, snapshot: &Manifest) -> Result<AuthState> {
+        match snapshot.auth {
+            Some(state) => Ok(state),
+            None => Ok(AuthState::of_rows(&self.table(run, snapshot, AuthState::BUCKET)?)),
+        }
+    }
+
+    /// Adds a segment. Returns the position after the segment of that number, which is another
     /// recorder's if that came first.
-    pub(super) fn append(&self, stretch: StretchId, piece: Block) -> Result<Position> {
-        let position = piece.index.position.clone();
-        let name = stretch.piece(position.piece);
-        match self.write(&name, piece.encode(&name))? {
-            true => Ok(position),
-            false => Ok(self.block(&name)?.index.position),
-        }
+    pub(crate) fn append(&self, run: RunId, segment: Block) -> Result<Position> {
+        let position = self.codec.readable(segment.index.position.clone());
+        let name = run.segment(position.segment);
+        if self.write_block(&name, segment)? { Ok(position) } else { self.check_block(&name) }
     }
 
-    /// Adds a part of a base.
-    pub(super) fn add_part(&self, name: &str, part: Block) -> Result<()> {
-        if !self.write(name, part.encode(name))? {
-            // An earlier try whose answer was lost, which must have been whole.
-            self.block(name)?;
+    pub(crate) fn add_part(&self, name: &str, part: Block) -> Result<()> {
+        if !self.write_block(name, part)? {
+            // An earlier attempt whose response was lost, which must have been complete.
+            self.check_block(name)?;
         }
         Ok(())
     }
 
-    /// Makes a base count, whose parts were added.
-    pub(super) fn add_manifest(&self, stretch: StretchId, base: &Base) -> Result<()> {
-        let folder = stretch.base(base.id);
-        let parts = base.buckets.last().map_or(0, |bucket| bucket.end);
-        // Another recorder takes a base for abandoned that is very long in the making.
-        if !self.numbers(&folder)?.into_iter().eq(0..parts) {
-            return Err(self.damaged(&folder, "has lost parts while it was written"));
-        }
-        let (name, mut file) = (stretch.manifest(base.id), Vec::new());
-        format::put_section(&mut file, &name, base);
-        self.write(&name, file.into()).map(drop)
+    /// Makes a snapshot count, whose parts were added.
+    pub(crate) fn add_manifest(
+        &self,
+        run: RunId,
+        manifest: &Manifest,
+        lineage: &Lineage,
+    ) -> Result<()> {
+        // Another recorder takes a snapshot for abandoned that is very long in the making.
+        self.check_parts(run, manifest)?;
+        let name = run.manifest(manifest.id);
+        let file = self.codec.encode_manifest(&name, manifest, lineage);
+        self.write(&name, file.map_err(Error::at(self.full(&name)))?).map(drop)
     }
 
-    pub(super) fn remove_base(&self, stretch: StretchId, id: u64) -> Result<()> {
-        self.target.remove(&[stretch.manifest(id)]).map_err(Error::at(&self.place))?;
-        self.remove_folder(&stretch.base(id))
+    /// Fails with [`Error::Damaged`] if a part of a snapshot is missing. It reads none of them.
+    pub(crate) fn check_parts(&self, run: RunId, snapshot: &Manifest) -> Result<()> {
+        let present = self.numbers(&run.snapshot_folder(snapshot.id))?;
+        match (0..snapshot.part_count()).find(|number| present.binary_search(number).is_err()) {
+            Some(number) => Err(self.missing(&run.part(snapshot.id, number))),
+            None => Ok(()),
+        }
     }
 
-    pub(super) fn remove_pieces_before(&self, stretch: StretchId, first: u64) -> Result<()> {
-        let groups = self.numbers(&stretch.pieces())?;
-        for group in groups.into_iter().filter(|group| *group < first / GROUP_PIECES) {
-            self.remove_folder(&stretch.group(group))?;
+    pub(crate) fn remove_snapshot(&self, run: RunId, id: u64) -> Result<()> {
+        self.target.remove(&[run.manifest(id)]).map_err(Error::at(&self.place))?;
+        self.remove_folder(&run.snapshot_folder(id))
+    }
+
+    pub(crate) fn remove_segments_before(&self, run: RunId, first: u64) -> Result<()> {
+        let groups = self.numbers(&run.segments_folder())?;
+        for group in groups.into_iter().filter(|group| *group < first / GROUP_SEGMENTS) {
+            self.remove_folder(&run.group_folder(group))?;
         }
-        let beside = self.numbers(&stretch.group(first / GROUP_PIECES))?;
+        let beside = self.numbers(&run.group_folder(first / GROUP_SEGMENTS))?;
         let older = beside.into_iter().filter(|number| *number < first);
-        let names: Vec<String> = older.map(|number| stretch.piece(number)).collect();
+        let names: Vec<String> = older.map(|number| run.segment(number)).collect();
         self.target.remove(&names).map_err(Error::at(&self.place))
     }
 
-    /// Removes a stretch whose bases are gone.
-    pub(super) fn remove_stretch(&self, stretch: StretchId) -> Result<()> {
-        self.remove_folder(&stretch.folder())
+    /// Removes a run whose snapshots are gone.
+    pub(crate) fn remove_run(&self, run: RunId) -> Result<()> {
+        self.remove_folder(&run.folder())
     }
 
-    pub(super) fn sweep(&self) -> Result<()> {
+    pub(crate) fn sweep(&self) -> Result<()> {
         self.target.sweep().map_err(Error::at(&self.place))
     }
 
-    pub(super) fn damaged(&self, name: &str, why: &'static str) -> Error {
-        Error::Damaged { name: self.full(name), why }
+    fn missing(&self, name: &str) -> Error {
+        Error::Damaged { name: self.full(name), why: "is missing" }
     }
 
-    fn check_format(&self) -> Result<()> {
-        let place = &self.place;
-        match self.read(FORMAT_FILE, None) {
-            Ok(text) if text == FORMAT => Ok(()),
-            Ok(text) => Err(Error::Refused(format!(
-                "{place} has the format \"{:.40}\", and this rusd knows {:?}",
-                text.trim_ascii().escape_ascii().to_string(),
-                FORMAT.trim()
-            ))),
-            Err(Error::Damaged { .. }) => Err(Error::Refused(format!("{place} holds no history"))),
-            Err(error) => Err(error),
+    /// For `map_err`.
+    fn undecodable(&self, name: &str) -> impl Fn(DecodeError) -> Error {
+        move |error| match error {
+            DecodeError::Damaged(why) => Error::Damaged { name: self.full(name), why },
+            DecodeError::NoIdentity if self.is_locked() => Error::Refused(format!(
+                "{} is encrypted: name the file with its private key by --identity",
+                self.place
+            )),
+            DecodeError::NoIdentity => Error::Refused(format!(
+                "{} is encrypted to none of these identities; if the recipients have changed, \
+                 give an --identity for each",
+                self.full(name)
+            )),
         }
-    }
-
-    fn stretch(&self, id: StretchId) -> Result<Option<Stretch>> {
-        let mut stretch = Stretch { id, ..Stretch::default() };
-        // IMPORTANT: bases first, so that the end that is found has reached all of them.
-        for base in self.numbers(&id.bases())? {
-            let name = id.manifest(base);
-            match self.read(&name, None).map(|mut file| format::take_section(&name, &mut file)) {
-                Ok(Ok(manifest)) => stretch.bases.push(manifest),
-                Ok(Err(why)) => {
-                    stretch.damage.push(self.damaged(&name, why).to_string());
-                    stretch.unfinished.push(base);
-                }
-                Err(Error::Damaged { .. }) => stretch.unfinished.push(base),
-                Err(error) => return Err(error),
-            }
-        }
-        stretch.bases.sort_by_key(|base| (base.revision, base.time_ms));
-        for group in self.numbers(&id.pieces())?.into_iter().rev() {
-            for number in self.numbers(&id.group(group))?.into_iter().rev() {
-                match self.block(&id.piece(number)) {
-                    Ok(last) => {
-                        // While nobody writes, a base may be the newest sign of life.
-                        let (mut end, bases) = (last.index.position, stretch.bases.iter());
-                        end.time_ms = bases.map(|base| base.time_ms).fold(end.time_ms, i64::max);
-                        return Ok(Some(Stretch { end, ..stretch }));
-                    }
-                    Err(Error::Damaged { .. }) if stretch.is_torn => {}
-                    Err(error @ Error::Damaged { .. }) => stretch.damage.push(error.to_string()),
-                    Err(error) => return Err(error),
-                }
-                stretch.is_torn = true;
-            }
-        }
-        if let Some(base) = stretch.bases.last() {
-            stretch.damage.push(self.damaged(&id.pieces(), "has no whole piece").to_string());
-            (stretch.end, stretch.is_torn) = (base.after.clone(), true);
-        }
-        Ok(stretch.is_torn.then_some(stretch))
     }
 
     /// The names in a folder that are numbers, ascending. Others are not ours.
@@ -278,14 +259,19 @@ impl Archive {
         let names = self.target.list(folder).map_err(Error::at(self.full(folder)))?;
         let mut numbers: Vec<u64> = names.iter().filter_map(|name| name.parse().ok()).collect();
         numbers.sort_unstable();
+        numbers.dedup();
         Ok(numbers)
     }
 
     fn read(&self, name: &str, bytes_max: Option<usize>) -> Result<Bytes> {
         self.target.read(name, bytes_max).map_err(|source| match source.kind() {
-            ErrorKind::NotFound => self.damaged(name, "is missing"),
+            ErrorKind::NotFound => self.missing(name),
             _ => Error::Io { name: self.full(name), source },
         })
+    }
+
+    fn write_block(&self, name: &str, block: Block) -> Result<bool> {
+        self.write(name, self.codec.encode_block(name, block).map_err(Error::at(self.full(name)))?)
     }
 
     fn write(&self, name: &str, file: Bytes) -> Result<bool> {

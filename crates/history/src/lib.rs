@@ -1,34 +1,46 @@
 //! Point-in-time recovery (`rusd history`): records every change of a cluster, and restores any
 //! recorded revision. It is an ordinary etcd client, and never opens a member's data directory.
 //!
-//! A *target*, a folder or a bucket, holds *stretches*: rows of revisions without a gap. A stretch
-//! is a log of numbered *pieces* with the changes, and *bases*, which are snapshots taken on the
-//! way. A moment is a base and the pieces behind it. Where revisions were missed the next stretch
-//! begins; where the cluster was restored, that stretch also begins a new *branch*.
+//! A *target*, a folder or a bucket, holds *runs*: sequences of revisions without a gap. A run is a
+//! log of numbered *segments* with the changes, and snapshots taken on the way. A *restore point*
+//! is a snapshot and the segments after it. Where revisions were missed the next run begins; where
+//! the cluster was restored, that run also begins a new *branch*.
 //!
-//! Invariants: a file is whole or absent, and never changes. A piece goes on where the one before
-//! it ends. A base counts once its manifest is there, which is written when the log has reached its
-//! revision. Times in a stretch never go back.
+//! Invariants: a file is whole or absent, and never changes. A segment continues where the one
+//! before it ends. A snapshot counts once its manifest is there, which is written when the log has
+//! reached its revision. Times go back only at a recorded clock step; elapsed time never does.
 //!
-//! `format`, `time_spec`, `keys`, `record::backlog` and `record::rules` are pure. `target` and
-//! `member` do the I/O. Why it is so: docs/decisions/history-as-a-log.md.
+//! `format`, `codec`, `continuity`, `time_spec`, `keys` and the recorder's `backlog`, `receiver`
+//! and `rules` are pure. `target` and `member` do the I/O. The reasons for this design are in
+//! docs/decisions/history-as-a-log.md.
 
 pub mod archive;
+mod clock_period;
+mod codec;
+pub mod command_api;
+mod continuity;
+mod encryption;
 mod format;
 pub mod keys;
 pub mod member;
 mod read_ahead;
+mod reading;
+mod rebuild;
 pub mod record;
 mod restore_point;
+mod run;
 pub mod save;
 pub mod show;
+#[cfg(test)]
+mod sim;
 pub mod snapshot_file;
-mod state;
 pub mod target;
 #[cfg(test)]
 mod tests;
 pub mod time_spec;
+mod timeline;
 pub mod undo;
+mod verify;
 
 /// Why a command, or one attempt of the recorder, has failed.
 #[derive(Debug, thiserror::Error)]
@@ -61,6 +73,14 @@ impl Error {
     /// For `map_err`: names the file that an error of the system is about.
     fn at(name: impl std::fmt::Display) -> impl Fn(std::io::Error) -> Error {
         move |source| Error::Io { name: name.to_string(), source }
+    }
+}
+
+/// `None` for a file that is missing or damaged.
+fn if_intact<T>(read: Result<T>) -> Result<Option<T>> {
+    match read {
+        Err(Error::Damaged { .. }) => Ok(None),
+        read => read.map(Some),
     }
 }
 

@@ -5,7 +5,8 @@
 use super::format::AuthState;
 use super::{Error, Result};
 use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
+use futures_util::StreamExt as _;
+use futures_util::stream::{self, LocalBoxStream};
 use prost::Message as _;
 use rpc::auth_client::AuthClient;
 use rpc::kv_client::KvClient;
@@ -28,11 +29,30 @@ const WATCH_RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// How long a member may be silent in a snapshot: it may first go through its whole store.
 pub(super) const SNAPSHOT_SILENCE_MAX: Duration = Duration::from_secs(300);
 
+/// The size that a page of keys aims at, and the largest that is accepted. etcd counts all
+/// remaining keys for each page, so many small pages would cost it more than a few large ones.
+const PAGE_BYTES: usize = 16 << 20;
+const PAGE_BYTES_MAX: usize = 256 << 20;
+/// Keys in the first page, and the largest factor between the limits of two pages.
+const FIRST_PAGE_KEYS: i64 = 64;
+const PAGE_GROWTH: i64 = 8;
+const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
+
 impl From<Status> for Error {
     fn from(status: Status) -> Error {
         Error::Cluster(status.message().to_owned())
     }
 }
+
+/// What a watch delivers.
+pub(super) enum WatchMessage {
+    Response(rpc::WatchResponse),
+    /// The next response needs a new watch, with fragments.
+    TooLarge,
+}
+
+pub(super) type WatchStream = LocalBoxStream<'static, Result<WatchMessage>>;
+pub(super) type SnapshotStream = LocalBoxStream<'static, Result<rpc::SnapshotResponse>>;
 
 /// See the module. Every call fails with [`Error::Cluster`] when its time is over.
 pub(super) struct Member<'a> {
@@ -57,6 +77,21 @@ impl<'a> Member<'a> {
         }
     }
 
+    /// The first member that responds and has a leader, and the ID of its cluster.
+    pub async fn connect_to_any(access: &'a Access) -> Result<(Member<'a>, u64)> {
+        let mut failures = Vec::new();
+        for endpoint in &access.endpoints {
+            match Member::connect(access, endpoint).await {
+                Ok((member, status)) if status.leader != 0 && !status.is_learner => {
+                    return Ok((member, status.header.unwrap_or_default().cluster_id));
+                }
+                Ok(_) => failures.push(format!("{endpoint}: has no leader, or is a learner")),
+                Err(error) => failures.push(format!("{endpoint}: {error}")),
+            }
+        }
+        Err(Error::Cluster(failures.join("; ")))
+    }
+
     pub async fn status(&self) -> Result<rpc::StatusResponse> {
         let call = async |link, asked| MaintenanceClient::new(link).status(asked).await;
         let limit = self.access.dial_timeout + self.access.command_timeout;
@@ -76,6 +111,11 @@ impl<'a> Member<'a> {
         matches!(error, Error::Cluster(text) if text == Etcd::UserEmpty.text())
     }
 
+    /// Whether a call has failed because its revision is compacted.
+    pub fn is_compaction(error: &Error) -> bool {
+        matches!(error, Error::Cluster(text) if text == Etcd::Compacted.text())
+    }
+
     /// The cluster's newest revision, which this member has reached then.
     pub async fn revision(&self) -> Result<i64> {
         Ok(self.count_at(0).await?.header.unwrap_or_default().revision)
@@ -83,7 +123,7 @@ impl<'a> Member<'a> {
 
     pub async fn is_compacted(&self, revision: i64) -> Result<bool> {
         match self.count_at(revision).await {
-            Err(Error::Cluster(why)) if why == Etcd::Compacted.text() => Ok(true),
+            Err(error) if Member::is_compaction(&error) => Ok(true),
             answer => answer.map(|_| false),
         }
     }
@@ -105,22 +145,62 @@ impl<'a> Member<'a> {
         row.map(KeyValue::decode).transpose().map_err(|error| Error::Cluster(error.to_string()))
     }
 
+    /// Reads all keys of a revision in pages, in order. `visit` also gets how many remain.
+    pub async fn each_key(
+        &self,
+        revision: i64,
+        mut visit: impl FnMut(KeyValue, u64),
+    ) -> Result<()> {
+        let (mut key, mut limit) = (LOWEST, FIRST_PAGE_KEYS);
+        loop {
+            let range_end = LOWEST;
+            let page = rpc::RangeRequest { key, range_end, revision, limit, ..Default::default() };
+            key = page.key.clone();
+            let call = async |members, request| {
+                KvClient::new(members)
+                    .max_decoding_message_size(PAGE_BYTES_MAX)
+                    .range(request)
+                    .await
+            };
+            let page = match self.client.call(PAGE_TIMEOUT, || page.clone(), call).await {
+                // The values here are much larger than those before.
+                Err(status)
+                    if Member::is_too_large(&status)
+                        && limit > 1
+                        && status.message() != Etcd::Compacted.text() =>
+                {
+                    limit = (limit / PAGE_GROWTH).max(1);
+                    continue;
+                }
+                page => page?.into_inner(),
+            };
+            let (count, bytes) = (page.kvs.len(), page.kvs.iter().map(Bytes::len).sum::<usize>());
+            for (read, row) in (1..).zip(page.kvs) {
+                let kv =
+                    KeyValue::decode(row).map_err(|error| Error::Cluster(error.to_string()))?;
+                key = kv.key.clone();
+                visit(kv, (page.count as u64).saturating_sub(read));
+            }
+            if !page.more || count == 0 {
+                return Ok(());
+            }
+            key = [&key[..], &LOWEST].concat().into();
+            limit = ((PAGE_BYTES * count / bytes.max(1)) as i64).clamp(1, limit * PAGE_GROWTH);
+        }
+    }
+
     pub async fn txn(&self, txn: &rpc::TxnRequest) -> Result<rpc::TxnResponse> {
         let call = async |link, asked| KvClient::new(link).txn(asked).await;
         self.ask(self.access.command_timeout, || txn.clone(), call).await
     }
 
-    /// Watches all keys. A response of more than [`WATCH_RESPONSE_BYTES_MAX`] fails the stream with
-    /// `OutOfRange`, or with `ResourceExhausted` if the member cannot send it.
+    /// Watches all keys. A response is too large if it exceeds [`WATCH_RESPONSE_BYTES_MAX`], or if
+    /// the member cannot send it.
     ///
     /// With `fragment` the member splits its responses. That costs etcd time in proportion to the
     /// square of a response's events (v3.7.4 `v3rpc/watch.go` sendFragments): minutes for the
     /// deletion of 100,000 keys.
-    pub async fn watch(
-        &self,
-        start_revision: i64,
-        fragment: bool,
-    ) -> Result<Streaming<rpc::WatchResponse>> {
+    pub async fn watch(&self, start_revision: i64, fragment: bool) -> Result<WatchStream> {
         let questions = || {
             let create = rpc::WatchCreateRequest {
                 key: LOWEST,
@@ -138,17 +218,25 @@ impl<'a> Member<'a> {
                 .watch(asked)
                 .await
         };
-        self.ask(self.access.command_timeout, questions, call).await
+        let responses: Streaming<_> =
+            self.ask(self.access.command_timeout, questions, call).await?;
+        let convert = move |response: std::result::Result<_, Status>| match response {
+            Ok(response) => Ok(WatchMessage::Response(response)),
+            Err(status) if !fragment && Member::is_too_large(&status) => Ok(WatchMessage::TooLarge),
+            Err(status) => Err(status.into()),
+        };
+        Ok(responses.map(convert).boxed_local())
     }
 
-    /// Whether a watch has failed for the size of a response.
-    pub fn is_too_large(status: &Status) -> bool {
+    /// Whether a call has failed for the size of a response.
+    fn is_too_large(status: &Status) -> bool {
         matches!(status.code(), Code::OutOfRange | Code::ResourceExhausted)
     }
 
-    pub async fn snapshot(&self) -> Result<Streaming<rpc::SnapshotResponse>> {
+    pub async fn snapshot(&self) -> Result<SnapshotStream> {
         let call = async |link, asked| MaintenanceClient::new(link).snapshot(asked).await;
-        self.ask(SNAPSHOT_SILENCE_MAX, || rpc::SnapshotRequest {}, call).await
+        let chunks = self.ask(SNAPSHOT_SILENCE_MAX, || rpc::SnapshotRequest {}, call).await?;
+        Ok(chunks.map(|chunk| Ok(chunk?)).boxed_local())
     }
 
     async fn ask<Q, A>(
@@ -173,15 +261,7 @@ impl<'a> Member<'a> {
     }
 }
 
-/// A member's answer, if it comes in time.
-pub(super) async fn within<A>(
-    limit: Duration,
-    answer: impl Future<Output = std::result::Result<A, Status>>,
-) -> Result<A> {
-    Ok(tokio::time::timeout(limit, answer).await.map_err(|_| timed_out(limit))??)
-}
-
-fn timed_out(limit: Duration) -> Error {
+pub(super) fn timed_out(limit: Duration) -> Error {
     Error::Cluster(format!("no answer within {limit:?}"))
 }
 

@@ -1,47 +1,126 @@
-//! Many files in order, read ahead by some threads.
+//! Maps inputs to results on several threads, in order and within a bound on memory.
 
-use super::archive::Archive;
-use super::{Console, Result};
-use std::ops::ControlFlow;
-use std::sync::mpsc::sync_channel;
+use std::collections::VecDeque;
+use std::iter::Peekable;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::thread::{Builder, Scope};
 
-/// Files that a thread may have ready, beside the one that it reads.
-const AHEAD_MAX: usize = 1;
+/// What the inputs in progress and the results not yet taken may weigh. One is always allowed.
+const AHEAD_BYTES_MAX: usize = 48 << 20;
+/// Threads at the start. Each result allows one more, so that a server's queue of new connections
+/// does not overflow.
+const FIRST_THREADS: usize = 4;
 
-/// An archive, and who waits for what is read there.
-pub struct Reading<'a> {
-    pub archive: &'a Archive,
-    pub console: &'a mut dyn Console,
+/// An iterator over `work(input)`, for inputs that come with their weight in bytes.
+pub struct ReadAhead<'scope, 'env, I: Iterator, In, Out> {
+    scope: &'scope Scope<'scope, 'env>,
+    inputs: Peekable<I>,
+    work: &'env (dyn Fn(In) -> Out + Sync),
+    threads_max: usize,
+    threads_allowed: usize,
+    /// The last one is used first: the allocator keeps memory for each thread that has worked.
+    idle: Vec<Worker<In, Out>>,
+    /// In the order of their inputs, with the weight of each.
+    busy: VecDeque<(Worker<In, Out>, usize)>,
+    busy_bytes: usize,
 }
 
-impl Reading<'_> {
-    /// Hands `visit` each of `files` with what `read` makes of it, until it breaks off or one of
-    /// them fails. `what` stands beside the progress.
-    pub fn each<F: Sync, T: Send>(
-        &mut self,
-        what: &str,
-        files: &[F],
-        read: impl Fn(&Archive, &F) -> Result<T> + Sync,
-        mut visit: impl FnMut(&mut dyn Console, &F, T) -> Result<ControlFlow<()>>,
-    ) -> Result<()> {
-        let (archive, read) = (self.archive, &read);
-        let threads = archive.habits().readers.min(files.len());
-        std::thread::scope(|scope| {
-            let start = |first| {
-                let (ready, taken) = sync_channel(AHEAD_MAX);
-                let mut own = files.iter().skip(first).step_by(threads);
-                scope.spawn(move || own.all(|file| ready.send(read(archive, file)).is_ok()));
-                taken
-            };
-            let readers: Vec<_> = (0..threads).map(start).collect();
-            for ((file, reader), done) in files.iter().zip(readers.iter().cycle()).zip(0..) {
-                self.console.progress(what, done, files.len() as u64);
-                let found = reader.recv().expect("a reader sends all of its files")?;
-                if visit(self.console, file, found)?.is_break() {
-                    break;
+/// A thread, which ends when this is dropped.
+struct Worker<In, Out> {
+    inputs: SyncSender<In>,
+    results: Receiver<Out>,
+}
+
+impl<'scope, 'env, I, In, Out> ReadAhead<'scope, 'env, I, In, Out>
+where
+    I: Iterator<Item = (In, usize)>,
+    In: Send + 'env,
+    Out: Send + 'env,
+{
+    /// With one thread, or if none can be started, the work is done by the caller.
+    pub fn new(
+        scope: &'scope Scope<'scope, 'env>,
+        threads_max: usize,
+        inputs: I,
+        work: &'env (dyn Fn(In) -> Out + Sync),
+    ) -> Self {
+        ReadAhead {
+            scope,
+            inputs: inputs.peekable(),
+            work,
+            threads_max: if threads_max > 1 { threads_max } else { 0 },
+            threads_allowed: FIRST_THREADS,
+            idle: Vec::new(),
+            busy: VecDeque::new(),
+            busy_bytes: 0,
+        }
+    }
+
+    fn start_more(&mut self) {
+        while self.busy.len() < self.threads_allowed.min(self.threads_max)
+            && let Some(&(_, bytes)) = self.inputs.peek()
+            && (self.busy.is_empty() || self.busy_bytes + bytes <= AHEAD_BYTES_MAX)
+            && let Some(worker) = self.idle.pop().or_else(|| self.spawn())
+            && let Some((input, _)) = self.inputs.next()
+        {
+            worker.inputs.send(input).expect("a worker runs until it is dropped");
+            self.busy.push_back((worker, bytes));
+            self.busy_bytes += bytes;
+        }
+    }
+
+    fn spawn(&mut self) -> Option<Worker<In, Out>> {
+        let ((inputs, received), (sender, results)) = (sync_channel(1), sync_channel(1));
+        let work = self.work;
+        let serve = move || received.iter().all(|input| sender.send(work(input)).is_ok());
+        if Builder::new().spawn_scoped(self.scope, serve).is_err() {
+            self.threads_max = self.busy.len();
+            return None;
+        }
+        Some(Worker { inputs, results })
+    }
+}
+
+impl<'env, I, In, Out> Iterator for ReadAhead<'_, 'env, I, In, Out>
+where
+    I: Iterator<Item = (In, usize)>,
+    In: Send + 'env,
+    Out: Send + 'env,
+{
+    type Item = Out;
+
+    fn next(&mut self) -> Option<Out> {
+        self.start_more();
+        let Some((worker, bytes)) = self.busy.pop_front() else {
+            return self.inputs.next().map(|(input, _)| (self.work)(input));
+        };
+        let result = worker.results.recv().expect("reading a file does not panic");
+        self.idle.push(worker);
+        self.busy_bytes -= bytes;
+        self.threads_allowed += 1;
+        Some(result)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    #[test]
+    fn read_ahead_keeps_the_order_and_its_bounds() {
+        for (threads, bytes, ahead_max) in [(1, 0, 1), (9, 0, 9), (9, AHEAD_BYTES_MAX / 3, 4)] {
+            let (pulled, double) = (Cell::new(0), |number: usize| number * 2);
+            let inputs =
+                (0..100).map(|number| (number, bytes)).inspect(|_| pulled.update(|n| n + 1));
+            let mut most = 0;
+            std::thread::scope(|scope| {
+                for (taken, result) in ReadAhead::new(scope, threads, inputs, &double).enumerate() {
+                    assert_eq!(result, taken * 2);
+                    most = most.max(pulled.get() - taken);
                 }
-            }
-            Ok(())
-        })
+            });
+            assert_eq!((pulled.get(), most), (100, ahead_max));
+        }
     }
 }

@@ -1,18 +1,22 @@
 //! `rusd history show`: what is recorded, what happened to keys, what they were, and what differs.
 
-use super::archive::{Archive, Stretch};
-use super::format::{Block, Change};
+mod overview;
+
+use super::archive::Archive;
+use super::clock_period::ClockPeriod;
+use super::format::{Block, Change, Index, Position};
 use super::keys::{Keys, shown};
-use super::read_ahead::Reading;
-use super::restore_point::{Timeline, search};
-use super::state::{key_value, values};
+use super::reading::Reading;
+use super::rebuild::{key_value, values};
+use super::run::Run;
 use super::time_spec::{View, When};
+use super::timeline::Timeline;
 use super::{Console, Error, Result};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use rusd_pb::mvccpb::KeyValue;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 /// Bytes of a value that a line of changes shows.
 const GLIMPSE_BYTES_MAX: usize = 80;
@@ -29,7 +33,7 @@ pub struct Options {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Question {
-    /// Branches, stretches and gaps; with `verify` every file is read.
+    /// Branches, runs and gaps; with `verify` every file is read.
     Overview { verify: bool },
     /// Every change from one moment to another, both included.
     Changes { since: Option<When>, until: When },
@@ -44,10 +48,9 @@ pub fn run(archive: &Archive, options: &Options, console: &mut dyn Console) -> R
     let reading = &mut Reading { archive, console };
     let show = Show { options, timeline: Timeline::read(reading, &options.view)? };
     match &options.question {
-        Question::Overview { verify: false } => show.overview(reading.console),
-        Question::Overview { verify: true } => {
-            show.overview(reading.console)?;
-            show.verify(reading)
+        Question::Overview { verify } => {
+            overview::print(reading, &show.timeline, options.is_json)?;
+            if *verify { overview::check_files(reading, &show.timeline) } else { Ok(()) }
         }
         Question::Changes { since, until } => show.changes(reading, since.as_ref(), until),
         Question::Values { at, raw } => show.values(reading, at, *raw),
@@ -60,134 +63,102 @@ struct Show<'a> {
     timeline: Timeline<'a>,
 }
 
-impl Show<'_> {
-    fn overview(&self, console: &mut dyn Console) -> Result<()> {
-        let view = &self.options.view;
-        let mut branch = None;
-        for stretch @ Stretch { end, bases, .. } in self.timeline.stretches() {
-            let (cluster, newest) = (format!("{:x}", end.cluster_id), stretch.newest());
-            if self.options.is_json {
-                let at = |revision, ms| json!({"revision": revision, "time": view.time(ms)});
-                let bases: Vec<Value> = bases.iter().map(|b| at(b.revision, b.time_ms)).collect();
-                let line = json!({
-                    "branch": end.branch, "cluster_id": cluster, "cause": end.cause,
-                    "first": bases.first(), "last": at(newest, end.time_ms), "snapshots": bases,
-                });
-                writeln!(console, "{line}")?;
-                continue;
-            }
-            if branch.replace(end.branch) == Some(end.branch) {
-                writeln!(console, "  gap: {}", end.cause)?;
-            } else {
-                writeln!(console, "branch {} of cluster {cluster}: {}", end.branch, end.cause)?;
-            }
-            let until = view.time(end.time_ms);
-            let Some(first) = bases.first() else {
-                writeln!(console, "  changes to revision {newest}, {until}, but no snapshot")?;
-                continue;
-            };
-            let (oldest, since, count) = (first.revision, view.time(first.time_ms), bases.len());
-            write!(console, "  revisions {oldest} to {newest}, {since} to {until}")?;
-            writeln!(console, ", snapshots: {count}")?;
-        }
-        if self.timeline.all.is_empty() {
-            console.note("nothing is recorded yet");
-        }
-        Ok(())
-    }
+/// `--since` and `--until`, to be compared with a revision and its time.
+struct Span {
+    since: Option<When>,
+    until: When,
+}
 
-    fn verify(&self, reading: &mut Reading) -> Result<()> {
-        let mut names = Vec::new();
-        for stretch in self.timeline.stretches() {
-            for base in &stretch.bases {
-                let parts = base.buckets.iter().flat_map(|bucket| bucket.start..bucket.end);
-                names.extend(parts.map(|number| stretch.id.part(base, number)));
-            }
-            names.extend(stretch.pieces().map(|number| stretch.id.piece(number)));
-        }
-        let mut damaged: usize = self.timeline.all.iter().map(|it| it.damage.len()).sum();
-        let read = |archive: &Archive, name: &String| match archive.block(name) {
-            Err(error @ Error::Damaged { .. }) => Ok(Some(error)),
-            block => block.map(|_| None),
-        };
-        reading.each("verifying", &names, read, |console, _, damage| {
-            if let Some(damage) = damage {
-                console.note(&damage.to_string());
-                damaged += 1;
-            }
-            Ok(ControlFlow::Continue(()))
-        })?;
-        if damaged > 0 {
-            return Err(Error::Refused(format!("files that are damaged or missing: {damaged}")));
-        }
-        reading.console.note(&format!("all {} files are whole", names.len()));
-        Ok(())
-    }
-
-    fn changes(&self, reading: &mut Reading, since: Option<&When>, until: &When) -> Result<()> {
-        let since = since.map(|since| self.timeline.decide(since)).transpose()?;
-        let (since, until) = (since.as_ref(), &self.timeline.decide(until)?);
-        let newest = self.timeline.stretches().map(Stretch::newest).max().unwrap_or(0);
-        if matches!(since, Some(When::Revision(first)) if *first > newest) {
-            reading.console.note(&format!("--since is after the newest revision, {newest}"));
-        }
-        let has_begun = |revision: i64, time_ms: i64| match since {
+impl Span {
+    fn has_begun(&self, (revision, time_ms): (i64, i64)) -> bool {
+        match &self.since {
             Some(When::Revision(first)) => revision >= *first,
             Some(When::Time(first)) => time_ms >= *first,
             other => other.is_none(),
-        };
-        let is_over = |revision: i64, time_ms: i64| match until {
-            When::Revision(last) => revision > *last,
-            When::Time(last) => time_ms > *last,
-            _ => false,
-        };
-        let is_wanted = |change: &Change| {
-            has_begun(change.revision, change.time_ms)
-                && !is_over(change.revision, change.time_ms)
-                && self.options.keys.has(&change.key)
-        };
-        let mut before: Option<&Stretch> = None;
-        for stretch in self.timeline.stretches() {
-            let (archive, all, branch) = (reading.archive, stretch.pieces(), stretch.end.branch);
-            let before = before.replace(stretch).map(|before| &before.end);
-            let first =
-                search(archive, stretch, all.clone(), |p| has_begun(p.revision, p.time_ms))?;
-            let last =
-                search(archive, stretch, first..all.end, |p| is_over(p.revision, p.time_ms))?;
-            match before {
-                Some(end) if first == all.start && !is_over(end.revision, end.time_ms) => {
-                    let (time, cause) = (self.options.view.time(end.time_ms), &stretch.end.cause);
-                    let gap = format!("gap after revision {}, {time}: {cause}", end.revision);
-                    reading.console.note(&gap);
-                }
-                None if first == all.start && since.is_some() => {
-                    reading.console.note("the history begins later than --since");
-                }
-                _ => {}
-            }
-            // Stretches overlap where one recorder went on while another had begun anew.
-            let told = before.filter(|end| end.branch == branch).map_or(0, |end| end.revision);
-            let numbers: Vec<u64> = (first..all.end.min(last + 1)).collect();
-            let read = |archive: &Archive, number: &u64| {
-                let name = stretch.id.piece(*number);
-                let has_any = archive.index(&name)?.changes.iter().any(is_wanted);
-                if has_any { archive.block(&name) } else { Ok(Block::default()) }
-            };
-            reading.each("reading changes", &numbers, read, |console, _, piece| {
-                for (change, row) in piece.iter().filter(|(c, _)| c.revision > told && is_wanted(c))
-                {
-                    writeln!(console, "{}", self.change(branch, change, key_value(change, row)?))?;
-                }
-                Ok(ControlFlow::Continue(()))
-            })?;
         }
-        if let Some(Stretch { end, .. }) = before
-            && !is_over(end.revision, end.time_ms)
-        {
-            let time = self.options.view.time(end.time_ms);
-            reading.console.note(&format!("the history ends at {time}"));
+    }
+
+    fn is_over(&self, (revision, time_ms): (i64, i64)) -> bool {
+        match self.until {
+            When::Revision(last) => revision > last,
+            When::Time(last) => time_ms > last,
+            _ => false,
+        }
+    }
+}
+
+impl Show<'_> {
+    fn changes(&self, reading: &mut Reading, since: Option<&When>, until: &When) -> Result<()> {
+        let (archive, view) = (reading.archive, &self.options.view);
+        let since = since.map(|since| self.timeline.decide(archive, since)).transpose()?;
+        let span = Span { since, until: self.timeline.decide(archive, until)? };
+        let newest = self.timeline.runs().map(Run::newest).max().unwrap_or(0);
+        if matches!(span.since, Some(When::Revision(first)) if first > newest) {
+            reading.console.note(&format!("--since is after the newest revision, {newest}"));
+        }
+        let mut before: Option<ClockPeriod> = None;
+        for run in self.timeline.runs() {
+            // Runs overlap where one recorder went on while another had begun a new one.
+            let same_branch = before.as_ref().filter(|it| it.run.end.branch == run.end.branch);
+            let listed = same_branch.map_or(0, |it| it.run.end.revision);
+            for period in ClockPeriod::all_of(archive, run)? {
+                let all = period.segments.clone();
+                let has_begun = |at: &Position| span.has_begun((at.revision, at.time_ms));
+                let first = archive.search(run.id, all.clone(), has_begun)?.before;
+                let first = first.map_or(all.start, |before| before.segment + 1);
+                let is_over = |at: &Position| span.is_over((at.revision, at.time_ms));
+                let end = archive.search(run.id, first..all.end, is_over)?.after;
+                let end = end.map_or(all.end, |after| after.segment + 1);
+                match &before {
+                    Some(before) if first == all.start && !span.is_over(before.end) => {
+                        let (revision, time) = (before.end.0, view.time(before.end.1));
+                        reading.console.note(&match before.run.id == run.id {
+                            true => overview::clock_step(view, before, &period),
+                            false => {
+                                format!("gap after revision {revision}, {time}: {}", run.end.cause)
+                            }
+                        });
+                    }
+                    None if first == all.start && span.since.is_some() => {
+                        reading.console.note("the history begins later than --since");
+                    }
+                    _ => {}
+                }
+                self.list(reading, run, first..end, |change| {
+                    let at = (change.revision, change.time_ms);
+                    change.revision > listed && span.has_begun(at) && !span.is_over(at)
+                })?;
+                before = Some(period);
+            }
+        }
+        if let Some(last) = before.filter(|last| !span.is_over(last.end)) {
+            reading.console.note(&format!("the history ends at {}", view.time(last.end.1)));
         }
         Ok(())
+    }
+
+    /// Prints the changes to the selected keys in these segments.
+    fn list(
+        &self,
+        reading: &mut Reading,
+        run: &Run,
+        segments: Range<u64>,
+        is_in_span: impl Fn(&Change) -> bool + Sync,
+    ) -> Result<()> {
+        let (archive, keys) = (reading.archive, &self.options.keys);
+        let names: Vec<String> = segments.map(|number| run.id.segment(number)).collect();
+        let is_wanted = |change: &Change| is_in_span(change) && keys.has(&change.key);
+        let decode = |name: &str, index: Index, rows| match index.changes.iter().any(is_wanted) {
+            true => Ok(Block { rows: archive.rows(name, &index, rows)?, index }),
+            false => Ok(Block::default()),
+        };
+        reading.each_index("reading changes", &names, true, decode, |console, _, segment| {
+            for (change, row) in segment?.iter().filter(|(change, _)| is_wanted(change)) {
+                let line = self.change(run.end.branch, change, key_value(change, row)?);
+                writeln!(console, "{line}")?;
+            }
+            Ok(ControlFlow::Continue(()))
+        })
     }
 
     fn change(&self, branch: u64, change: &Change, mut kv: KeyValue) -> String {
@@ -208,10 +179,10 @@ impl Show<'_> {
     }
 
     fn values(&self, reading: &mut Reading, at: &When, raw: bool) -> Result<()> {
-        let moment = self.timeline.find(reading, at)?;
-        let found = values(reading, &moment, &self.options.keys)?;
+        let point = self.timeline.find(reading, at)?;
+        let found = values(reading, &point, &self.options.keys)?;
         let console = &mut *reading.console;
-        console.note(&format!("{}, keys: {}", self.timeline.tell(&moment), found.len()));
+        console.note(&format!("{}, keys: {}", self.timeline.describe(&point), found.len()));
         if raw && found.is_empty() {
             // Printing nothing would be the empty value.
             return Err(Error::Refused("there was no such key then".to_owned()));
@@ -228,9 +199,9 @@ impl Show<'_> {
 
     fn difference(&self, reading: &mut Reading, since: &When, until: &When) -> Result<()> {
         let mut side = |sign: char, when: &When| {
-            let moment = self.timeline.find(reading, when)?;
-            reading.console.note(&format!("{sign} is {}", self.timeline.tell(&moment)));
-            values(reading, &moment, &self.options.keys)
+            let point = self.timeline.find(reading, when)?;
+            reading.console.note(&format!("{sign} is {}", self.timeline.describe(&point)));
+            values(reading, &point, &self.options.keys)
         };
         let (old, new) = (side('-', since)?, side('+', until)?);
         for key in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {

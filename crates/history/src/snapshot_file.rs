@@ -1,12 +1,14 @@
 //! A file as `etcdctl snapshot save` leaves it: etcd's database, and its SHA-256 behind it.
 
-use super::target::{create_private, parent};
+use super::target::{create_private, parent, unnamed_file};
 use super::{Console, Error, Result};
 use ring::digest::{Context, SHA256};
 use rusd_base::streamed_file::Streamed;
 use rusd_bbolt::{FIRST_PAGE, PAGE_BYTES, WriteError, Writer};
+use rustix::fs::{AtFlags, CWD, linkat};
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write as _};
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
@@ -16,6 +18,8 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// A snapshot in the making. Unless it is finished, what was at its path stays as it is.
 pub struct SnapshotFile {
     draft: Draft,
+    /// The file gets the name of the draft only when it is whole, so a kill leaves nothing.
+    is_unnamed: bool,
     path: PathBuf,
     writer: Writer<BufWriter<Streamed>>,
 }
@@ -38,11 +42,14 @@ impl SnapshotFile {
         name.push(format!(".{}.part", std::process::id()));
         // That of a killed process, which in a container had the same id.
         drop(Draft(name.clone().into()));
-        let file = create_private(name.as_ref()).map_err(Error::at(path.display()))?;
+        let unnamed = unnamed_file(parent(path)).ok().filter(|file| proc_path(file).exists());
+        let is_unnamed = unnamed.is_some();
+        let file = unnamed.map_or_else(|| create_private(name.as_ref()), Ok);
+        let file = file.map_err(Error::at(path.display()))?;
         let draft = Draft(name.into());
         let mut out = BufWriter::with_capacity(CHUNK_BYTES, Streamed::new(file));
         out.write_all(&[0; FIRST_PAGE as usize * PAGE_BYTES]).map_err(Error::at(path.display()))?;
-        Ok(SnapshotFile { draft, path: path.to_owned(), writer: Writer::new(out) })
+        Ok(SnapshotFile { draft, is_unnamed, path: path.to_owned(), writer: Writer::new(out) })
     }
 
     /// Begins the next bucket, in the order of their names.
@@ -65,11 +72,19 @@ impl SnapshotFile {
             // The digest begins with the pages that are known last.
             append_digest(file, plan.file_bytes(), console)?;
             file.sync_data()?;
+            if self.is_unnamed {
+                linkat(CWD, proc_path(file), CWD, &self.draft.0, AtFlags::SYMLINK_FOLLOW)?;
+            }
             fs::rename(&self.draft.0, &self.path)?;
             File::open(parent(&self.path))?.sync_all()
         };
         seal().map_err(Error::at(self.path.display()))
     }
+}
+
+/// The path through which a process without privileges can link a file that has no name.
+fn proc_path(file: &File) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
 fn append_digest(file: &File, bytes: u64, console: &mut dyn Console) -> io::Result<()> {

@@ -1,19 +1,32 @@
-//! Histories that are made without a cluster or a clock, in a folder.
+//! Histories that are made step by step, without a cluster or a clock. `sim` has the seeded tests.
 
-use super::archive::{Archive, StretchId};
-use super::format::{Base, Block, Bucket, Change, KEY_BUCKET, Position};
-use super::keys::Keys;
-use super::record::backlog::{Backlog, Break};
-use super::record::maintenance::prune;
-use super::record::rules::{self, GRACE_MS};
-use super::show::{self, Question};
-use super::time_spec::{View, When};
-use super::{Console, Result};
+mod backlog;
+mod clock;
+mod damage;
+mod encrypted;
+mod retention;
+mod save;
+
+use crate::archive::{self, Archive};
+use crate::encryption::Keyring;
+use crate::format::{AuthState, Block, Bucket, Change, KEY_BUCKET, Manifest, Position};
+use crate::keys::Keys;
+use crate::record::backlog::Backlog;
+use crate::record::environment::ClockReading;
+use crate::record::receiver::EventReceiver;
+use crate::run::RunId;
+use crate::show::{self, Question};
+use crate::sim::target::{SimTarget, Storage};
+use crate::time_spec::{View, When};
+use crate::{Console, Result};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use prost::Message as _;
 use rusd_pb::mvccpb::{Event, KeyValue};
 use rusd_testkit::TestRng;
 use std::collections::BTreeMap;
-use std::fs;
+use std::sync::Arc;
+
+const HOUR_MS: i64 = 3_600_000;
 
 impl Console for Vec<u8> {
     fn note(&mut self, text: &str) {
@@ -33,273 +46,243 @@ fn event(mod_revision: i64, key: &str, value: &str) -> Event {
 }
 
 fn start() -> Position {
-    Position { branch: 1, revision: 1, ..Position::default() }
+    Position { branch: 1, revision: 1, elapsed_ms: 1, ..Position::default() }
 }
 
-fn tell(backlog: &mut Backlog, revision: i64, value: &str) -> std::result::Result<(), Break> {
-    backlog.event(event(revision, "k", value), 0)?;
-    backlog.close()
+fn utc() -> View {
+    View { branch: None, zone: jiff::tz::TimeZone::UTC }
 }
 
-/// A history, and the store that it is of.
-struct Scene {
-    folder: tempfile::TempDir,
+/// A history in memory, its recorder, and the cluster's store.
+struct Fixture {
+    storage: Arc<Mutex<Storage>>,
     archive: Archive,
-    stretch: StretchId,
+    run: RunId,
     backlog: Backlog,
-    store: BTreeMap<String, KeyValue>,
+    receiver: EventReceiver,
+    /// The true time, and how far the recorder's clock is ahead of it.
+    time_ms: i64,
+    clock_error_ms: i64,
+    /// The cluster's revisions from 2 on.
+    events: Vec<Event>,
 }
 
-impl Scene {
-    fn new() -> Scene {
-        let folder = tempfile::tempdir().unwrap();
-        let archive = Archive::create(folder.path().to_str().unwrap()).unwrap();
-        let (stretch, backlog, store) = Default::default();
-        let mut scene = Scene { folder, archive, stretch, backlog, store };
-        scene.begin(start());
-        scene
+impl Fixture {
+    fn new() -> Fixture {
+        Fixture::with(Keyring::default())
     }
 
-    fn begin(&mut self, at: Position) {
-        self.stretch.0 += 1;
-        let mut piece = Block::default();
-        piece.index.position = at.clone();
-        let end = self.archive.append(self.stretch, piece).unwrap();
-        self.backlog = Backlog::new(end, at.revision, at.time_ms);
-        self.snapshot(at.time_ms);
+    fn with(keyring: Keyring) -> Fixture {
+        let storage = Storage::new(BTreeMap::new(), 0);
+        let target = Arc::new(SimTarget { storage: storage.clone(), process: None });
+        let archive = archive::create(target, "h", keyring).unwrap();
+        let mut backlog = Backlog::new(start(), 1, (1, 1), ClockReading::default());
+        let receiver = EventReceiver::new(&mut backlog, 1, (1, 0), true);
+        let (run, time_ms, clock_error_ms, events) = Default::default();
+        let mut fixture =
+            Fixture { storage, archive, run, backlog, receiver, time_ms, clock_error_ms, events };
+        fixture.begin_run(0, start());
+        fixture
+    }
+
+    fn target(&self) -> Arc<SimTarget> {
+        Arc::new(SimTarget { storage: self.storage.clone(), process: None })
+    }
+
+    fn files(&self) -> MappedMutexGuard<'_, BTreeMap<String, bytes::Bytes>> {
+        MutexGuard::map(self.storage.lock(), |storage| &mut storage.files)
+    }
+
+    fn now(&self) -> ClockReading {
+        ClockReading { wall_ms: self.time_ms + self.clock_error_ms, steady_ms: self.time_ms }
+    }
+
+    fn revision(&self) -> i64 {
+        self.events.len() as i64 + 1
+    }
+
+    /// Begins a run with a snapshot. The cluster is set back or padded to its revision.
+    fn begin_run(&mut self, time_ms: i64, at: Position) {
+        (self.run.0, self.time_ms) = (self.run.0 + 1, time_ms);
+        self.events.resize(at.revision as usize - 1, event(0, "padding", ""));
+        let mut segment = Block::default();
+        segment.index.position =
+            Position { time_ms: self.now().wall_ms, elapsed_ms: time_ms + 1, ..at };
+        self.archive.append(self.run, segment).unwrap();
+        self.restart(time_ms);
+        self.snapshot(time_ms);
+    }
+
+    /// Starts another recorder, which replays what the cluster has.
+    fn restart(&mut self, time_ms: i64) {
+        self.time_ms = time_ms;
+        let (runs, now, revision) = (self.archive.runs().unwrap(), self.now(), self.revision());
+        let elapsed_ms = runs.iter().map(|run| run.elapsed_ms()).max().unwrap() + 1;
+        let end = runs.into_iter().find(|run| run.id == self.run).unwrap().end;
+        let (id, is_new_run) = (time_ms as u64 + 1, end.segment == 0 && end.time_ms == now.wall_ms);
+        self.backlog = Backlog::new(end, elapsed_ms, (id, 1), now);
+        self.receiver = EventReceiver::new(&mut self.backlog, id, (revision, time_ms), is_new_run);
+        for event in self.events.clone() {
+            self.receiver.event(&mut self.backlog, event, now).unwrap();
+        }
+        self.receiver.close(&mut self.backlog, now).unwrap();
+        self.write();
+    }
+
+    /// The recorder finds that it has all changes at this time, and writes them.
+    fn idle(&mut self, time_ms: i64) {
+        self.time_ms = time_ms;
+        let (now, revision) = (self.now(), self.revision());
+        self.backlog.observe_clock(now);
+        self.receiver.cluster_was_at(&mut self.backlog, revision, time_ms);
+        self.write();
+    }
+
+    fn set_clock(&mut self, time_ms: i64, error_ms: i64) {
+        self.clock_error_ms = error_ms;
+        self.idle(time_ms);
+    }
+
+    fn receive(&mut self, time_ms: i64, key: &str, value: &str) {
+        self.time_ms = time_ms;
+        let (event, now, revision) =
+            (event(self.revision() + 1, key, value), self.now(), self.revision());
+        self.events.push(event.clone());
+        self.receiver.cluster_was_at(&mut self.backlog, revision, time_ms);
+        self.receiver.event(&mut self.backlog, event, now).unwrap();
+        self.receiver.close(&mut self.backlog, now).unwrap();
     }
 
     fn change(&mut self, time_ms: i64, key: &str, value: &str) {
-        let event = event(self.backlog.received() + 1, key, value);
-        self.store.insert(key.to_owned(), event.kv.clone().unwrap());
-        self.store.retain(|_, kv| !kv.value.is_empty());
-        self.backlog.event(event, time_ms).unwrap();
-        self.backlog.close().unwrap();
+        self.receive(time_ms, key, value);
+        self.write();
     }
 
     fn write(&mut self) {
-        while let Some(piece) = self.backlog.piece(1) {
-            self.backlog.written(self.archive.append(self.stretch, piece).unwrap()).unwrap();
+        let now = self.now();
+        while let Some(segment) = self.backlog.segment(now, true) {
+            let end = self.archive.append(self.run, segment.block.clone()).unwrap();
+            self.backlog.written(end, now).unwrap();
         }
     }
 
-    fn snapshot(&mut self, time_ms: i64) {
-        let base = Base {
-            id: time_ms as u64,
-            revision: self.backlog.received(),
-            time_ms,
-            whole_ms: time_ms,
+    /// The cluster's keys, in the order of their revisions.
+    fn store(&self) -> Vec<KeyValue> {
+        let rows = self.events.iter().filter_map(|event| event.kv.clone());
+        let newest: BTreeMap<_, _> = rows.map(|kv| (kv.key.clone(), kv)).collect();
+        let mut live: Vec<_> = newest.into_values().filter(|kv| !kv.value.is_empty()).collect();
+        live.sort_by_key(|kv| kv.mod_revision);
+        live
+    }
+
+    /// Takes a snapshot with one part.
+    fn snapshot(&mut self, time_ms: i64) -> Manifest {
+        self.time_ms = time_ms;
+        let (now, bucket) =
+            (self.now(), |name: &'static [u8], start| Bucket { name: name.into(), start, end: 1 });
+        let manifest = Manifest {
+            id: time_ms as u64 + 10,
+            revision: self.revision(),
+            time_ms: now.wall_ms,
+            completed_ms: now.wall_ms,
             after: self.backlog.end().clone(),
-            buckets: vec![Bucket { name: KEY_BUCKET.into(), start: 0, end: 1 }],
+            buckets: vec![bucket(KEY_BUCKET, 0), bucket(b"meta", 1)],
             weight_bytes: 0,
+            elapsed_ms: self.backlog.elapsed_ms(now),
+            auth: Some(AuthState::INITIAL),
         };
         let mut part = Block::default();
-        for kv in self.store.values() {
+        for kv in self.store() {
             let (key, revision) = (kv.key.clone(), kv.mod_revision);
             part.push(Change { key, revision, ..Change::default() }, kv.encode_to_vec().into());
         }
-        self.archive.add_part(&self.stretch.part(&base, 0), part).unwrap();
+        self.archive.add_part(&self.run.part(manifest.id, 0), part).unwrap();
         self.write();
-        self.archive.add_manifest(self.stretch, &base).unwrap();
+        let lineage = self.backlog.tip().up_to(manifest.revision);
+        self.archive.add_manifest(self.run, &manifest, &lineage).unwrap();
+        manifest
     }
 
     fn show(&self, question: Question) -> Result<String> {
-        let (view, mut out) = (View { branch: None, zone: jiff::tz::TimeZone::UTC }, Vec::new());
-        let keys = Keys::all();
-        let options = show::Options { question, keys, view, is_json: false, keys_only: false };
+        let (keys, mut out) = (Keys::all(), Vec::new());
+        let options =
+            show::Options { question, keys, view: utc(), is_json: false, keys_only: false };
         show::run(&self.archive, &options, &mut out).map(|()| String::from_utf8(out).unwrap())
     }
 
-    /// The keys with their values, or the error.
-    fn at(&self, at: When) -> String {
-        let text = self.show(Question::Values { at, raw: false });
-        let text = text.unwrap_or_else(|error| error.to_string());
-        text.lines().filter(|line| !line.starts_with('#')).collect::<Vec<_>>().join(", ")
+    /// The notes and the keys with their values, or the error.
+    fn output(&self, at: When) -> String {
+        self.show(Question::Values { at, raw: false }).unwrap_or_else(|error| error.to_string())
     }
 
-    fn prune(&self, now_ms: i64, keep_ms: i64) {
-        prune(&self.archive, &self.archive.stretches().unwrap(), now_ms, keep_ms).unwrap();
+    /// The same without the notes, on one line.
+    fn at(&self, at: When) -> String {
+        self.output(at).lines().filter(|line| !line.starts_with('#')).collect::<Vec<_>>().join(", ")
+    }
+
+    #[track_caller]
+    fn expect(&self, at: When, text: &str) {
+        let output = self.output(at);
+        assert!(output.contains(text), "not {text:?}: {output}");
     }
 }
 
 #[test]
-fn every_moment_is_what_the_store_was() {
-    let (mut scene, mut random, mut was) = (Scene::new(), TestRng::new(7), Vec::new());
+fn every_revision_and_time_gives_what_the_store_was() {
+    let (mut history, mut random, mut was) = (Fixture::new(), TestRng::new(7), Vec::new());
     for revision in 2..150 {
         let value = if random.below(3) == 0 { String::new() } else { revision.to_string() };
-        scene.change(revision * 10, &format!("k{}", random.below(8)), &value);
+        history.receive(revision * 10, &format!("k{}", random.below(8)), &value);
         match random.below(30) {
-            0 => scene.snapshot(revision * 10 + 1),
-            1..5 => scene.write(),
+            0 => drop(history.snapshot(revision * 10 + 1)),
+            1..5 => history.write(),
             _ => {}
         }
-        let all = scene.store.iter().map(|(key, kv)| format!("{key} {}", kv.mod_revision));
-        was.push((revision, all.collect::<Vec<_>>().join(", ")));
+        let line = |kv: KeyValue| format!("{} {}", kv.key.escape_ascii(), kv.mod_revision);
+        let mut lines: Vec<String> = history.store().into_iter().map(line).collect();
+        lines.sort();
+        was.push((revision, lines.join(", ")));
     }
-    scene.write();
+    history.write();
     for (revision, store) in was {
         let time_ms = revision * 10;
         for when in [When::Revision(revision), When::Time(time_ms), When::Time(time_ms + 9)] {
-            assert_eq!(scene.at(when.clone()), store, "{when:?}");
+            assert_eq!(history.at(when.clone()), store, "{when:?}");
         }
     }
 }
 
 #[test]
-fn a_clock_that_jumps_back_reorders_nothing_and_lateness_is_told() {
-    let mut scene = Scene::new();
-    scene.change(500, "a", "1");
-    scene.change(100, "a", "");
-    scene.change(9000, "b", "2");
-    scene.write();
+fn show_lists_changes_and_marks_late_ones() {
+    let mut history = Fixture::new();
+    history.change(500, "a", "1");
+    history.change(600, "a", "");
+    history.events.push(event(4, "b", "2"));
+    history.restart(9000);
     assert_eq!(
-        scene.show(Question::Changes { since: None, until: When::Latest }).unwrap(),
-        "1970-01-01T00:00:00.500+00:00 2 PUT a 1\n1970-01-01T00:00:00.500+00:00 3 DELETE a\n\
+        history.show(Question::Changes { since: None, until: When::Latest }).unwrap(),
+        "1970-01-01T00:00:00.500+00:00 2 PUT a 1\n1970-01-01T00:00:00.600+00:00 3 DELETE a\n\
          1970-01-01T00:00:09.000+00:00 4 PUT b 2 (recorded late)\n\
          # the history ends at 1970-01-01T00:00:09.000+00:00\n"
     );
-    let meanwhile = scene.show(Question::Values { at: When::Time(5000), raw: false }).unwrap();
-    assert!(meanwhile.starts_with("# the recorder was away"), "{meanwhile}");
-    assert_eq!(scene.at(When::BeforeDelete("a".into())), "a 1");
+    history.expect(When::Time(5000), "# the recorder was away");
+    assert_eq!(history.at(When::BeforeDelete("a".into())), "a 1");
     let difference = Question::Difference { since: When::Revision(2), until: When::Latest };
-    assert!(scene.show(difference).unwrap().ends_with("\n- a 1\n+ b 2\n"));
+    assert!(history.show(difference).unwrap().ends_with("\n- a 1\n+ b 2\n"));
 }
 
 #[test]
 fn gaps_and_branches_are_not_guessed_across() {
-    let mut scene = Scene::new();
-    scene.change(10, "a", "1");
-    scene.write();
-    scene.begin(Position { revision: 9, time_ms: 100, ..start() });
+    let mut history = Fixture::new();
+    history.change(10, "a", "1");
+    history.begin_run(100, Position { revision: 9, ..start() });
     for when in [When::Revision(5), When::Time(50)] {
-        let told = scene.at(when);
-        assert!(
-            told.contains("before it is revision 2") && told.contains("is revision 9"),
-            "{told}"
-        );
+        history.expect(when.clone(), "before it is revision 2");
+        history.expect(when, "after it is revision 9");
     }
-    scene.begin(Position { branch: 2, time_ms: 200, ..start() });
-    scene.change(210, "a", "other");
-    scene.write();
-    assert!(scene.at(When::Revision(2)).contains("in the branches 1 and 2"));
-    assert_eq!([10, 210].map(|ms| scene.at(When::Time(ms))), ["a 1", "a other"]);
-    assert!(scene.at(When::Time(GRACE_MS)).contains("is not in the history"));
-}
-
-#[test]
-fn a_cluster_that_came_back_is_the_latest_and_the_other_one_expires() {
-    let mut scene = Scene::new();
-    let mut first = std::mem::take(&mut scene.backlog);
-    scene.begin(Position { branch: 2, cluster_id: 7, time_ms: 100, ..start() });
-    scene.change(110, "a", "other");
-    scene.write();
-    // The recorder's clock was set back meanwhile.
-    first.resume_after(110);
-    (scene.stretch, scene.backlog) = (StretchId(1), first);
-    scene.change(50, "a", "back");
-    scene.write();
-    assert_eq!([When::Latest, When::Time(200)].map(|at| scene.at(at)), ["a back", "a back"]);
-    scene.prune(GRACE_MS + 1000, 10);
-    let left = scene.archive.stretches().unwrap();
-    assert_eq!(left.iter().map(|stretch| stretch.id).collect::<Vec<_>>(), [StretchId(1)]);
-}
-
-#[test]
-fn damage_is_named_and_costs_only_the_moments_that_need_the_file() {
-    let mut scene = Scene::new();
-    for value in 1..=5 {
-        scene.change(value, &format!("k{value}"), "v");
-        scene.write();
-    }
-    let name = scene.stretch.piece(3);
-    let path = scene.folder.path().join(&name);
-    let whole = fs::read(&path).unwrap();
-    for at in 0..whole.len() {
-        let mut flipped = whole.clone();
-        flipped[at] ^= 0x40;
-        for bytes in [flipped, whole[..at].to_vec()] {
-            assert!(Block::decode(&name, bytes.into()).is_err(), "byte {at}");
-        }
-    }
-    fs::copy(scene.folder.path().join(scene.stretch.piece(2)), &path).unwrap();
-    assert!(scene.at(When::Latest).ends_with(&format!("{name} is damaged: its checksum differs")));
-    assert_eq!(scene.at(When::Revision(3)), "k1 v, k2 v");
-    assert!(scene.show(Question::Overview { verify: true }).is_err());
-    fs::write(&path, whole).unwrap();
-    fs::write(scene.folder.path().join(scene.stretch.piece(5)), "").unwrap();
-    assert_eq!(scene.at(When::Latest), "k1 v, k2 v, k3 v, k4 v");
-    assert!(scene.archive.stretches().unwrap()[0].is_torn);
-}
-
-#[test]
-fn what_is_old_goes_an_hour_after_a_newer_base() {
-    let mut scene = Scene::new();
-    for time_ms in [10, 20, 30] {
-        scene.change(time_ms, "a", &time_ms.to_string());
-        scene.write();
-    }
-    scene.snapshot(40);
-    scene.change(50, "a", "50");
-    scene.write();
-    scene.prune(39 + GRACE_MS, 1);
-    scene.prune(39 + 9 * GRACE_MS, 9 * GRACE_MS);
-    assert_eq!(scene.at(When::Time(10)), "a 10");
-    scene.prune(40 + GRACE_MS, 1);
-    assert!(scene.at(When::Time(10)).contains("is not in the history"));
-    assert!(!scene.folder.path().join(scene.stretch.piece(2)).exists());
-    scene.prune(1000 * GRACE_MS, 1);
-    assert_eq!([40, 50].map(|ms| scene.at(When::Time(ms))), ["a 30", "a 50"]);
-
-    scene.begin(Position { revision: 9, time_ms: 100, ..start() });
-    let abandoned = scene.stretch.part(&Base::default(), 0);
-    scene.archive.add_part(&abandoned, Block::default()).unwrap();
-    let left = |now_ms| {
-        scene.prune(now_ms, 1);
-        (scene.archive.stretches().unwrap().len(), scene.archive.block(&abandoned).is_ok())
-    };
-    assert_eq!([left(99 + GRACE_MS), left(100 + GRACE_MS)], [(2, true), (1, false)]);
-}
-
-#[test]
-fn of_two_recorders_the_second_goes_on_behind_the_first() {
-    let (mut scene, mut other) = (Scene::new(), Backlog::new(start(), 1, 0));
-    tell(&mut other, 2, "a").unwrap();
-    scene.archive.append(scene.stretch, other.piece(1).unwrap()).unwrap();
-    scene.change(0, "k", "a");
-    scene.change(0, "k", "b");
-    scene.write();
-    assert_eq!(scene.backlog.end().piece, 2);
-    assert_eq!([2, 3].map(|revision| scene.at(When::Revision(revision))), ["k a", "k b"]);
-    assert!(matches!(scene.backlog.written(start()), Err(Break::Gap(_))));
-}
-
-#[test]
-fn a_revision_is_written_whole_and_none_is_left_out() {
-    let mut backlog = Backlog::new(start(), 1, 0);
-    backlog.event(event(2, "a", ""), 0).unwrap();
-    assert_eq!(backlog.piece(1), None);
-    backlog.event(event(2, "b", ""), 0).unwrap();
-    backlog.event(event(3, "c", ""), 0).unwrap();
-    assert_eq!(backlog.piece(1).unwrap().rows, ["\n\x01a", "\n\x01b"]);
-    assert!(matches!(tell(&mut backlog, 5, "v"), Err(Break::Gap(_))));
-    assert_eq!(backlog.compacted(3), Ok(()));
-    assert!(matches!(backlog.compacted(4), Err(Break::Gap(_))));
-}
-
-#[test]
-fn a_restored_cluster_is_known() {
-    let mut backlog = Backlog::new(Position { index_lead: 5, ..start() }, 1, 0);
-    tell(&mut backlog, 2, "a").unwrap();
-    tell(&mut backlog, 3, "b").unwrap();
-    let end = backlog.piece(1).unwrap().index.position;
-    assert_eq!(tell(&mut Backlog::new(end.clone(), 9, 0), 2, "a"), Ok(()));
-    assert!(matches!(tell(&mut Backlog::new(end.clone(), 9, 0), 2, "x"), Err(Break::Branch(_))));
-    let cases = [(3, 8), (2, 99), (1_000_000_003, 99)];
-    assert_eq!(cases.map(|(r, i)| rules::restored(&end, r, i).is_some()), [false, true, true]);
-}
-
-#[test]
-fn versions_that_may_lose_a_deletion() {
-    let versions = ["3.4.35", "3.4.36", "3.5.17", "3.5.18", "3.6.0-rc.1"];
-    assert_eq!(versions.map(rules::may_lose_deletions), [true, false, true, false, false]);
+    history.begin_run(200, Position { branch: 2, ..start() });
+    history.change(210, "a", "other");
+    history.expect(When::Revision(2), "in the branches 1 and 2");
+    assert_eq!([10, 210].map(|ms| history.at(When::Time(ms))), ["a 1", "a other"]);
+    history.expect(When::Time(HOUR_MS), "is not in the history");
 }

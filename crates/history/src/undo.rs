@@ -9,10 +9,11 @@ mod report;
 use super::archive::Archive;
 use super::keys::{Keys, shown};
 use super::member::{Access, Member, block_on};
-use super::read_ahead::Reading;
-use super::restore_point::{Moment, Timeline};
-use super::state::{Rows, State, values};
+use super::reading::Reading;
+use super::rebuild::{RowSelection, Scan, values};
+use super::restore_point::RestorePoint;
 use super::time_spec::{View, When};
+use super::timeline::Timeline;
 use super::{Console, Error, Result};
 use futures_util::future::try_join_all;
 use report::Outcome;
@@ -44,17 +45,17 @@ pub struct Options {
 pub fn run(archive: &Archive, options: &Options, console: &mut dyn Console) -> Result<()> {
     let reading = &mut Reading { archive, console };
     let timeline = Timeline::read(reading, &options.view)?;
-    let moment = timeline.find(reading, &options.when)?;
-    let mut then: Vec<KeyValue> = values(reading, &moment, &options.keys)?.into_values().collect();
-    reading.console.note(&format!("{}, keys: {}", timeline.tell(&moment), then.len()));
+    let point = timeline.find(reading, &options.when)?;
+    let mut then: Vec<KeyValue> = values(reading, &point, &options.keys)?.into_values().collect();
+    reading.console.note(&format!("{}, keys: {}", timeline.describe(&point), then.len()));
     if then.is_empty() {
-        return Err(nothing_selected(reading, &moment, &options.keys)?);
+        return Err(nothing_selected(reading, &point, &options.keys)?);
     }
     note_unmatched(&options.keys, &then, console);
     then.sort_by_key(|kv| kv.create_revision);
     let outcomes = block_on(async {
-        let (member, id) = any_member(&options.access).await?;
-        let recorded = moment.stretch.end.cluster_id;
+        let (member, id) = Member::connect_to_any(&options.access).await?;
+        let recorded = point.run.end.cluster_id;
         if id != recorded && !options.other_cluster {
             return Err(Error::Refused(format!(
                 "that moment is of cluster {recorded:x}, and the endpoints are of cluster {id:x}; \
@@ -69,11 +70,13 @@ pub fn run(archive: &Archive, options: &Options, console: &mut dyn Console) -> R
 }
 
 /// The error for a selection without keys, with the likely cause.
-fn nothing_selected(reading: &mut Reading, moment: &Moment, keys: &Keys) -> Result<Error> {
+fn nothing_selected(reading: &mut Reading, point: &RestorePoint, keys: &Keys) -> Result<Error> {
     let as_prefixes = Keys { named: Vec::new(), prefixes: keys.named.clone() };
     let below = match keys.named.is_empty() {
         true => 0,
-        false => State::find(reading, moment, &as_prefixes, Rows::Compacted)?.keys,
+        false => point.with_fallback(reading, |reading, point| {
+            Ok(Scan::new(reading, point, (&as_prefixes, RowSelection::Live), |_| Ok(()))?.key_count)
+        })?,
     };
     let advice = match below {
         0 => "Check the spelling, and that the moment is after they were created and before they \
@@ -81,7 +84,7 @@ fn nothing_selected(reading: &mut Reading, moment: &Moment, keys: &Keys) -> Resu
             .to_owned(),
         _ => format!("A KEY matches exactly; with --prefix before each, {below} would match"),
     };
-    let revision = moment.revision;
+    let revision = point.revision;
     Ok(Error::Refused(format!("none of these keys existed at revision {revision}. {advice}")))
 }
 
@@ -96,21 +99,6 @@ fn note_unmatched(keys: &Keys, then: &[KeyValue], console: &mut dyn Console) {
             console.note(&format!("no key with the prefix {} existed then", shown(prefix)));
         }
     }
-}
-
-/// The first member that responds and has a leader, and the ID of its cluster.
-async fn any_member(access: &Access) -> Result<(Member<'_>, u64)> {
-    let mut failures = Vec::new();
-    for endpoint in &access.endpoints {
-        match Member::connect(access, endpoint).await {
-            Ok((member, status)) if status.leader != 0 && !status.is_learner => {
-                return Ok((member, status.header.unwrap_or_default().cluster_id));
-            }
-            Ok(_) => failures.push(format!("{endpoint}: has no leader, or is a learner")),
-            Err(error) => failures.push(format!("{endpoint}: {error}")),
-        }
-    }
-    Err(Error::Cluster(failures.join("; ")))
 }
 
 async fn undo(

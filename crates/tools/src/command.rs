@@ -7,6 +7,7 @@ use crate::du::{self, DuOptions};
 use crate::gateway::args::{self as gateway, GatewayConfig};
 use crate::grpc_proxy_args::{self, GrpcProxyConfig};
 use crate::help;
+use crate::history::HistoryCommand;
 use crate::history::args::{self as history, History};
 use crate::pflag::Stop;
 use crate::salvage::{self, SalvageOptions};
@@ -70,6 +71,7 @@ pub enum Invocation {
     Command(Box<Command>),
     Audit(Box<AuditOptions>),
     Cluster(Box<ClusterOptions>),
+    History(Box<HistoryCommand>),
 }
 
 impl Invocation {
@@ -79,6 +81,9 @@ impl Invocation {
         let parsed = match args.get(1).map(String::as_str) {
             Some("audit") => audit::parse(rest, &local_now(env)).map(Box::new).map(Self::Audit),
             Some("cluster") => cluster::parse(rest, env).map(Box::new).map(Self::Cluster),
+            Some("history") => {
+                crate::history::parse(rest, env, local_now(env)).map(Box::new).map(Self::History)
+            }
             Some("help") => Ok(help::of(rest, |args| Self::parse(args, env, default_host))),
             _ => Ok(Self::Command(parse(args, env, default_host).into())),
         };
@@ -160,6 +165,7 @@ mod tests {
         let env: Vec<_> = env.iter().map(|(n, t)| (n.to_string(), t.to_string())).collect();
         match Invocation::parse(&args, &env, &|| None) {
             Invocation::Command(command) => *command,
+            Invocation::History(_) => parse(&args, &env, &|| None),
             other => panic!("{other:?}"),
         }
     }

@@ -33,6 +33,30 @@ async fn recorder_sends_checksums_and_retries_conflicts() {
 }
 
 #[tokio::test]
+async fn recorder_asks_for_server_side_encryption_with_every_put() {
+    let (mock, member) = (Mock::start(), single("").await);
+    let mut recorder = recorder_to(&mock, &member);
+    recorder.set("AWS_SERVER_SIDE_ENCRYPTION", "aws:kms");
+    recorder.set("AWS_SSE_KMS_KEY_ID", "alias/etcd");
+    recorder.set("AWS_SSE_BUCKET_KEY_ENABLED", "true");
+    recorder.start("");
+    recorder.logged("the history has a snapshot").await;
+    let requests = mock.state.lock().requests.clone();
+    let puts: Vec<_> = requests.iter().filter(|head| head.starts_with("PUT")).collect();
+    for header in [": aws:kms", "-aws-kms-key-id: alias/etcd", "-bucket-key-enabled: true"] {
+        let header = format!("x-amz-server-side-encryption{header}");
+        assert!(puts.len() > 3 && puts.iter().all(|head| head.contains(&header)), "{puts:?}");
+    }
+}
+
+#[test]
+fn missing_bucket_or_directory_is_named() {
+    let mock = Mock::start();
+    show(&mock, &KEYS, &["--from=s3://gone/h"]).expect(1, "the bucket does not exist");
+    show(&mock, &KEYS, &["--from=no/such"]).expect(1, "the directory no/such does not exist");
+}
+
+#[tokio::test]
 async fn recorder_exits_if_its_first_snapshot_fails_locally() {
     let (mock, mut member) = (Mock::start(), single("").await);
     member.stop().await;

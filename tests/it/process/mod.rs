@@ -35,6 +35,7 @@ mod grpcproxy;
 mod handover;
 mod heal;
 mod history;
+mod history_backup;
 mod history_s3;
 mod leader_log;
 mod lease;

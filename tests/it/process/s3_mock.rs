@@ -84,6 +84,7 @@ impl State {
                 return (200, credentials("instance"));
             }
             ("GET", _) if path.starts_with("/bucket?") => return (200, self.list(path).into()),
+            _ if path.starts_with("/gone") => return (404, "<Code>NoSuchBucket</Code>".into()),
             _ if !path.starts_with("/bucket/") => 403,
             ("PUT", _) => self.put(head, path, body),
             ("GET" | "HEAD", _) => match self.objects.get(path) {

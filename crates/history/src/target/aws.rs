@@ -112,8 +112,29 @@ fn check(settings: &AmazonS3Builder) -> Result<(), String> {
             return Err(format!("the name of the {what} is not valid"));
         }
     }
+    check_encryption(settings)?;
     let endpoints = [Setting::Endpoint, Setting::S3Endpoint, Setting::StsEndpoint];
     endpoints.iter().filter_map(get).try_for_each(|endpoint| parse_url(&endpoint).map(drop))
+}
+
+/// Rejects settings of server-side encryption that the library would ignore.
+fn check_encryption(settings: &AmazonS3Builder) -> Result<(), String> {
+    const KIND: &str = "AWS_SERVER_SIDE_ENCRYPTION";
+    let get = |name: &str| settings.get_config_value(&name.to_ascii_lowercase().parse().ok()?);
+    let kind = get(KIND).unwrap_or_default();
+    if !["", "AES256", "aws:kms", "aws:kms:dsse", "sse-c"].contains(&&*kind) {
+        return Err(format!("{KIND} is AES256, aws:kms, aws:kms:dsse or sse-c, not {kind:?}"));
+    }
+    for (name, needed) in [
+        ("AWS_SSE_KMS_KEY_ID", "aws:kms"),
+        ("AWS_SSE_BUCKET_KEY_ENABLED", "aws:kms"),
+        ("AWS_SSE_CUSTOMER_KEY_BASE64", "sse-c"),
+    ] {
+        if get(name).is_some_and(|value| value != "false") && !kind.starts_with(needed) {
+            return Err(format!("{name} needs {KIND}={needed}"));
+        }
+    }
+    Ok(())
 }
 
 fn parse_url(text: &str) -> Result<Url, String> {

@@ -1,6 +1,7 @@
 //! An S3 bucket as a target.
 
 use super::aws::{self, Env};
+use super::connections::REQUESTS_MAX;
 use super::{Habits, Target};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
@@ -17,8 +18,6 @@ use tokio::runtime::Runtime;
 
 /// A bucket costs by the request: this makes half a million a month.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// Pieces are small and far away.
-const READERS: usize = 16;
 /// How often a request is repeated, and for how long, before its caller hears of it.
 const RETRIES_MAX: usize = 8;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -103,19 +102,28 @@ impl Bucket {
 
 impl Target for Bucket {
     fn create(&self, name: &str, bytes: Bytes) -> io::Result<bool> {
-        Ok(self.runtime.block_on(self.put_if_absent(&self.path(name), bytes))?)
+        self.runtime.block_on(self.put_if_absent(&self.path(name), bytes)).map_err(io_error)
     }
 
     fn read(&self, name: &str, bytes_max: Option<usize>) -> io::Result<Bytes> {
         let range = bytes_max.map(|bytes| (0..bytes as u64).into());
         let options = GetOptions { range, ..GetOptions::default() };
         let read = async { self.store.get_opts(&self.path(name), options).await?.bytes().await };
-        Ok(self.runtime.block_on(read)?)
+        match self.runtime.block_on(read) {
+            // No range fits an empty object.
+            Err(error) if bytes_max.is_some() && has_code(&error, "InvalidRange") => {
+                Ok(Bytes::new())
+            }
+            read => read.map_err(io_error),
+        }
     }
 
     fn list(&self, folder: &str) -> io::Result<Vec<String>> {
         let folder = self.path(folder);
-        let found = self.runtime.block_on(self.store.list_with_delimiter(Some(&folder)))?;
+        let found = self
+            .runtime
+            .block_on(self.store.list_with_delimiter(Some(&folder)))
+            .map_err(io_error)?;
         let files = found.objects.iter().map(|object| &object.location);
         let all = files.chain(&found.common_prefixes);
         Ok(all.filter_map(Path::filename).map(str::to_owned).collect())
@@ -137,6 +145,19 @@ impl Target for Bucket {
     }
 
     fn habits(&self) -> Habits {
-        Habits { interval: INTERVAL, readers: READERS, scratch: self.scratch.clone() }
+        Habits { interval: INTERVAL, readers: REQUESTS_MAX, scratch: self.scratch.clone() }
+    }
+}
+
+/// Whether S3 has responded with this error code. The library passes on only the response's text.
+fn has_code(error: &Error, code: &str) -> bool {
+    error.to_string().contains(&format!("<Code>{code}</Code>"))
+}
+
+/// Keeps a missing bucket from passing for a missing object: the status of both is 404.
+fn io_error(error: Error) -> io::Error {
+    match has_code(&error, "NoSuchBucket") {
+        true => io::Error::other("the bucket does not exist (NoSuchBucket)"),
+        false => error.into(),
     }
 }

@@ -1,6 +1,6 @@
 //! HTTP for the library of buckets, over this program's own names, sockets and TLS.
 
-use crate::format::SECTION_BYTES_MAX;
+use crate::codec::SECTION_BYTES_MAX;
 use http::header::HOST;
 use http_body_util::{BodyExt as _, Limited};
 use object_store::ClientOptions;
@@ -24,8 +24,10 @@ use tower::BoxError;
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// A request has a second more for each so many bytes that it sends.
 const BYTES_PER_SECOND_MIN: usize = 64 << 10;
+/// Requests that a command makes at a time. At 30 ms each, a day of segments then takes 4 s.
+pub const REQUESTS_MAX: usize = 128;
 /// Connections that are kept for the next request.
-const IDLE_MAX: usize = 16;
+const IDLE_MAX: usize = REQUESTS_MAX;
 
 type Connection = (Url, Client<HttpRequestBody>);
 

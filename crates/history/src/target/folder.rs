@@ -1,10 +1,10 @@
 //! A folder as a target. Files and folders are for their owner alone.
 
 use super::{Habits, Target};
-use crate::format::STEP_BYTES;
+use crate::codec::STEP_BYTES;
 use bytes::Bytes;
 use rusd_base::clock::{Clock, SystemClock};
-use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::fs::{CWD, Mode, OFlags, RenameFlags, renameat_with};
 use rustix::io::Errno;
 use std::fs::{self, DirBuilder, File};
 use std::hash::{BuildHasher as _, RandomState};
@@ -19,7 +19,8 @@ const UNFINISHED: &str = ".unfinished";
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 /// Leaves a second for the disk until what is safe is two seconds old.
 const INTERVAL: Duration = Duration::from_secs(1);
-const READERS: usize = 2;
+/// Enough for a network file system.
+const READERS: usize = 8;
 
 pub struct Folder(pub PathBuf);
 
@@ -87,10 +88,18 @@ pub fn create_private(path: &Path) -> io::Result<File> {
 
 /// A file without a name on a folder's disk: it goes with the process, however that ends.
 pub fn scratch_file(folder: &Path) -> io::Result<File> {
-    let path = folder.join(unique_name());
-    let file = create_private(&path)?;
-    fs::remove_file(path)?;
-    Ok(file)
+    unnamed_file(folder).or_else(|_| {
+        let path = folder.join(unique_name());
+        let file = create_private(&path)?;
+        fs::remove_file(path)?;
+        Ok(file)
+    })
+}
+
+/// A file that has never had a name, and can be given one. Some file systems have no such files.
+pub fn unnamed_file(folder: &Path) -> io::Result<File> {
+    let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
+    Ok(rustix::fs::open(folder, flags, Mode::RUSR | Mode::WUSR)?.into())
 }
 
 /// Not the id of the process: recorders in two containers have the same.

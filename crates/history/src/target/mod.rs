@@ -5,7 +5,7 @@ mod bucket;
 mod connections;
 mod folder;
 
-pub(super) use folder::{create_private, parent, scratch_file};
+pub(super) use folder::{create_private, parent, scratch_file, unnamed_file};
 
 use super::{Error, Result};
 use bytes::Bytes;

@@ -1,17 +1,20 @@
 //! Reports the times that a command line was taken to mean.
 
-use super::args::Verb;
+use super::command::Action;
 use rusd_history::show::Question;
 use rusd_history::time_spec::When;
 
 /// A line for each time that the command has understood, and for each revision in a range. A
 /// selected revision is reported with its time once it has been found.
-pub fn understood(verb: &Verb) -> Vec<String> {
-    let (view, points) = match verb {
-        Verb::Record(_) => return Vec::new(),
-        Verb::Save(save) => (&save.view, vec![("at", &save.when)]),
-        Verb::Undo(undo) => (&undo.view, vec![("at", &undo.when)]),
-        Verb::Show(show) => {
+pub fn understood(action: &Action) -> Vec<String> {
+    let (view, points) = match action {
+        Action::Record(..) => return Vec::new(),
+        Action::Save { options, .. } | Action::Bootstrap(options, _) => {
+            (&options.view, vec![("at", &options.when)])
+        }
+        Action::Verify(verify) => (&verify.view, vec![("at", &verify.when)]),
+        Action::Undo(undo) => (&undo.view, vec![("at", &undo.when)]),
+        Action::Show(show) => {
             let points = match &show.question {
                 Question::Overview { .. } => Vec::new(),
                 Question::Values { at, .. } => vec![("at", at)],

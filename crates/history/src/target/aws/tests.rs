@@ -33,6 +33,9 @@ fn client_rejects_invalid_settings() {
             "AWS_METADATA_ENDPOINT=http://127.0.0.1:1,AWS_EC2_METADATA_DISABLED=TRUE",
             "no credentials",
         ),
+        ("AWS_SERVER_SIDE_ENCRYPTION=kms", "is AES256, aws:kms"),
+        ("AWS_SSE_KMS_KEY_ID=k", "needs AWS_SERVER_SIDE_ENCRYPTION=aws:kms"),
+        ("AWS_SERVER_SIDE_ENCRYPTION=AES256,AWS_SSE_CUSTOMER_KEY_BASE64=AAAA", "=sse-c"),
         ("HTTPS_PROXY=socks5://127.0.0.1:1", "HTTPS_PROXY"),
     ] {
         assert!(error("b", variables).contains(why), "{variables}: {}", error("b", variables));
