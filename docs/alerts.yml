@@ -86,3 +86,25 @@ groups:
           or (etcd_network_snapshot_receive_inflights_total{job="etcd"} > 0
           unless increase(etcd_network_snapshot_receive_failures{job="etcd"}[30m]) > 0)))
         for: 10m
+  # For `rusd history record --listen-metrics-urls`, scraped as job "etcd-history".
+  - name: etcd-history
+    rules:
+      - alert: EtcdHistoryRecorderDown
+        expr: up{job="etcd-history"} == 0
+        for: 5m
+      - alert: EtcdHistoryLags
+        expr: rusd_history_lag_seconds{job="etcd-history"} > 120
+        for: 2m
+      - alert: EtcdHistoryGap
+        expr: time() - rusd_history_last_gap_timestamp_seconds{job="etcd-history"} < 3600
+      - alert: EtcdHistoryLacksSnapshot
+        # Also while there is none, when the timestamp is 0.
+        expr: >-
+          time() - rusd_history_last_snapshot_timestamp_seconds{job="etcd-history"}
+          > 1.5 * rusd_history_snapshot_interval_seconds{job="etcd-history"}
+        for: 30m
+      - alert: EtcdHistoryErrors
+        expr: increase(rusd_history_errors_total{job="etcd-history"}[15m]) > 0
+        for: 30m
+      - alert: EtcdHistoryClockJumped
+        expr: increase(rusd_history_clock_steps_total{job="etcd-history"}[15m]) > 0

@@ -33,3 +33,25 @@ tests:
       - {alertname: EtcdPrefixQuotaNearlyUsed, eval_time: 5m, exp_alerts: [exp_labels: {job: etcd, mode: auto, prefix: /a/}]}
       - {alertname: EtcdPrefixQuotaRefuses, eval_time: 15m, exp_alerts: [exp_labels: {job: etcd, mode: auto, prefix: /a/}]}
       - {alertname: EtcdPrefixQuotaRefuses, eval_time: 30m}
+  - name: a recorder raises alerts for a gap at its start, for lag, and without a recent snapshot
+    interval: 1m
+    input_series:
+      - {series: 'rusd_history_last_gap_timestamp_seconds{job="etcd-history", instance="good"}', values: 0+0x300}
+      - {series: 'rusd_history_last_gap_timestamp_seconds{job="etcd-history", instance="bad"}', values: _x200 12000+0x100}
+      - {series: 'rusd_history_last_snapshot_timestamp_seconds{job="etcd-history", instance="good"}', values: 0+60x300}
+      - {series: 'rusd_history_last_snapshot_timestamp_seconds{job="etcd-history", instance="bad"}', values: 0+0x300}
+      - {series: 'rusd_history_snapshot_interval_seconds{job="etcd-history", instance="good"}', values: 3600+0x300}
+      - {series: 'rusd_history_snapshot_interval_seconds{job="etcd-history", instance="bad"}', values: 3600+0x300}
+      - {series: 'rusd_history_lag_seconds{job="etcd-history", instance="good"}', values: 5+0x300}
+      - {series: 'rusd_history_lag_seconds{job="etcd-history", instance="bad"}', values: 5+60x300}
+    alert_rule_test:
+      - alertname: EtcdHistoryGap
+        eval_time: 200m
+        exp_alerts: [{exp_labels: {job: etcd-history, instance: bad}}]
+      - {alertname: EtcdHistoryGap, eval_time: 270m}
+      - alertname: EtcdHistoryLacksSnapshot
+        eval_time: 200m
+        exp_alerts: [{exp_labels: {job: etcd-history, instance: bad}}]
+      - alertname: EtcdHistoryLags
+        eval_time: 23m
+        exp_alerts: [{exp_labels: {job: etcd-history, instance: bad}}]

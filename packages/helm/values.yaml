@@ -94,6 +94,20 @@ startFromSnapshot:
   existingClaim: ""
   snapshotFilename: ""
 
+# Founds the cluster from a history in a bucket. Only `helm install` does, and only if every volume is empty. While this
+# is enabled, selfJoin counts as "join".
+startFromHistory:
+  enabled: false
+  # Default: history.s3Url and history.extraEnvVarsSecret.
+  s3Url: ""
+  extraEnvVarsSecret: ""
+  # Or a revision, or a time in UTC such as "2026-12-20 03:12:05".
+  at: latest
+  # For `rusd history save`, such as --branch=1.
+  extraArgs: []
+  # How long a Job waits for the restored cluster.
+  timeout: 30m
+
 recovery:
   # A pod's name. Stops all members and makes a cluster of one out of that pod's volume. Read the manual first.
   survivor: ""
@@ -108,6 +122,16 @@ history:
     storageClass: ""
     size: 20Gi
   keep: 7d
+  # Public keys from age-keygen. With any, the history is encrypted.
+  recipients: []
+  # The private keys, for verify and startFromHistory. The recorder never gets them.
+  identity:
+    existingSecret: ""
+    key: identity.txt
+  # A CronJob that runs `rusd history verify`.
+  verify:
+    enabled: false
+    schedule: 17 */6 * * *
   extraArgs: []
   # For the AWS_* variables, or a web identity.
   extraEnvVars: []
@@ -137,7 +161,8 @@ preUpgradeJob:
     limits: {memory: 256Mi}
 
 metrics:
-  # Opens the metrics port in the NetworkPolicy, and annotates the pods. The three objects below need it.
+  # Opens the metrics port in the NetworkPolicy, lets the recorder serve its metrics, and annotates the pods.
+  # The three objects below need it.
   enabled: false
   podAnnotations:
     prometheus.io/scrape: "true"

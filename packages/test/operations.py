@@ -6,12 +6,14 @@ operations.py [NAME…]   all scenarios, or those whose names begin with a NAME
 
 import re
 import shlex
+import shutil
 import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
 
 import kubeadm
+import minio
 import places
 from machine import expect
 from manual import ROOT, Manual, booted, sections
@@ -135,6 +137,22 @@ def history(manual: Manual) -> None:
     manual.run("until rusd history show --from /var/lib/etcd-history | grep 'branch 2'; do sleep 1; done")
 
 
+def site_loss(manual: Manual) -> None:
+    manual.follow(SET_UP)
+    shutil.copy(places.s3_server(), manual.hosts["m1"].root / "usr/local/bin")
+    server = f"env {' '.join(minio.SETTINGS)} HOME=/srv minio server --address 127.0.0.1:{minio.PORT} /srv/s3"
+    manual.run(f"""mkdir -p /srv/s3/{minio.BUCKET}; systemd-run {server}
+printf {shlex.quote(minio.client_settings("127.0.0.1"))} >/etc/etcd/bucket.env
+until curl -sf 127.0.0.1:{minio.PORT}/minio/health/cluster; do sleep 1; done""")
+    manual.follow("site-loss: Prepare with systemd")
+    expect(manual.run("curl -s 127.0.0.1:2382/metrics; systemctl list-timers"), "rusd_history_gaps 0", "history-verify")
+    manual.run("systemctl stop etcd-history")
+    manual.everywhere("systemctl stop etcd; rm -r /var/lib/etcd/default; mkdir /var/lib/etcd/default")
+    manual.follow("site-loss: Restore with systemd")
+    restored(manual)
+    manual.run("systemctl start etcd-history; systemctl start etcd-history-verify")
+
+
 def monitor(manual: Manual) -> None:
     manual.follow(SET_UP)
     expect(manual.follow("monitor: Check a cluster"), "sound")
@@ -196,7 +214,18 @@ def kubernetes(manual: Manual) -> None:
 
 Scenario = Callable[[Manual], None]
 ON_ONE_HOST: list[Scenario] = [install, debian12]
-ON_THREE_HOSTS: list[Scenario] = [cluster, migrate, upgrade, backup, history, monitor, quota, recover, kubernetes]
+ON_THREE_HOSTS: list[Scenario] = [
+    cluster,
+    migrate,
+    upgrade,
+    backup,
+    history,
+    site_loss,
+    monitor,
+    quota,
+    recover,
+    kubernetes,
+]
 
 
 def play(scenario: Scenario) -> None:

@@ -3,9 +3,11 @@
 import os
 import shutil
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
 
+import minio
 from machine import HERE, ROOTS, debian
 
 SYSTEMD = ("systemd", "systemd-sysv", "dbus", "procps", "adduser")
@@ -15,7 +17,7 @@ ETCD = ("etcd-server", "etcd-client")
 def host() -> Path:
     """A server with every tool that docs/operations uses, and etcd 3.5 where apt finds it."""
     tools = ("curl", "openssl", "podman", "crun", "containerd", "runc", "promtool")
-    return debian("trixie", (*SYSTEMD, *tools), ETCD)
+    return debian("trixie", (*SYSTEMD, *tools), (*ETCD, "age"))
 
 
 def debian12() -> Path:
@@ -50,6 +52,18 @@ def busybox() -> Path:
         (new / "etc/hosts").write_text("127.0.0.1 localhost\n10.9.9.9 other\n")
         new.rename(root)
     return root
+
+
+def s3_server() -> Path:
+    """MinIO's program, from conda-forge."""
+    prefix = ROOTS / "minio"
+    if not (prefix / "bin/minio").exists():
+        conda = shutil.which("micromamba") or shutil.which("conda")
+        if conda is None:
+            sys.exit("micromamba or conda is missing: MinIO is installed from conda-forge")
+        channel = ["--override-channels", "-c", "conda-forge"]
+        subprocess.run([conda, "create", "-q", "-y", "-p", prefix, *channel, minio.PACKAGE], check=True)
+    return prefix / "bin/minio"
 
 
 def etcd() -> Path:

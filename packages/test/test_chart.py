@@ -15,6 +15,9 @@ CERT_MANAGER = f"{TLS},auth.certManager.issuerRef.name=clients,auth.certManager.
 MONITORING = ",".join(f"metrics.{part}enabled=true" for part in ("", "podMonitor.", "prometheusRule.", "dashboard."))
 SNAPSHOT = "startFromSnapshot.enabled=true,startFromSnapshot.existingClaim=old,startFromSnapshot.snapshotFilename=a.db"
 EVERYTHING = f"{CERT_MANAGER},{MONITORING},{SNAPSHOT},history.enabled=true"
+BUCKET = "history.enabled=true,history.s3Url=s3://bucket/a,history.extraEnvVarsSecret=aws"
+ENCRYPTED = f"{BUCKET},history.recipients={{age1a,age1b}},history.identity.existingSecret=age"
+FROM_HISTORY = f"{ENCRYPTED},startFromHistory.enabled=true,auth.rbac.existingSecret=root"
 # Generating an RSA key takes seconds.
 OWN_KEY = "auth.token.privateKey.existingSecret=key"
 MEMBERS = "StatefulSet/store-etcd"
@@ -111,7 +114,15 @@ def credentials(item):
     }
 
 
-@pytest.mark.parametrize("settings", ["replicaCount=1", EVERYTHING, "recovery.survivor=store-1,fullnameOverride=store"])
+@pytest.mark.parametrize(
+    "settings",
+    [
+        "replicaCount=1",
+        EVERYTHING,
+        f"{FROM_HISTORY},history.verify.enabled=true",
+        "recovery.survivor=store-1,fullnameOverride=store",
+    ],
+)
 def test_lint_passes(packed, settings):
     assert "0 chart(s) failed" in helm("lint", "--strict", packed, f"--set={OWN_KEY},{settings}")
 
@@ -215,10 +226,67 @@ def test_closed_network_policy_admits_the_charts_own_clients(render):
 def test_history_goes_to_a_kept_volume_or_a_bucket(render):
     claim, recorder = "PersistentVolumeClaim/store-etcd-history", "Deployment/store-etcd-history"
     assert render("history.enabled=true")[claim]["metadata"]["annotations"] == {"helm.sh/resource-policy": "keep"}
-    objects = render("history.enabled=true,history.s3Url=s3://bucket/a,history.extraEnvVarsSecret=aws")
+    objects = render(BUCKET)
     assert claim not in objects
     assert flags(objects[recorder])["to"] == "s3://bucket/a"
     assert containers(objects[recorder])[0]["envFrom"] == [{"secretRef": {"name": "aws"}}]
+
+
+def test_only_the_verification_gets_the_private_key(render):
+    objects = render(ENCRYPTED, "history.verify.enabled=true")
+    recorder, job = (
+        objects["Deployment/store-etcd-history"],
+        objects["CronJob/store-etcd-verify"]["spec"]["jobTemplate"],
+    )
+    assert {"--recipient=age1a", "--recipient=age1b"} <= set(containers(recorder)[0]["args"])
+    assert flags(job) == {"from": "s3://bucket/a", "identity": "/etc/rusd-identity/identity.txt"}
+    assert [name for name, item in objects.items() if '"secretName": "age"' in json.dumps(item)] == [
+        "CronJob/store-etcd-verify"
+    ]
+    assert job["spec"]["template"]["metadata"]["labels"]["store-etcd-client"] == "true"
+
+    objects = render("history.enabled=true,history.verify.enabled=true")
+    job = objects["CronJob/store-etcd-verify"]["spec"]["jobTemplate"]
+    [beside] = pod(job)["affinity"]["podAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+    assert beside["labelSelector"] == objects["Deployment/store-etcd-history"]["spec"]["selector"]
+
+
+def test_recorder_is_scraped_as_the_job_of_its_alerts(render):
+    assert len(render(MONITORING)["PrometheusRule/store-etcd"]["spec"]["groups"]) == 1
+    objects = render(MONITORING, BUCKET, "history.verify.enabled=true")
+    monitor, recorder = objects["PodMonitor/store-etcd-history"]["spec"], objects["Deployment/store-etcd-history"]
+    [endpoint], [port] = monitor["podMetricsEndpoints"], containers(recorder)[0]["ports"]
+    assert monitor["selector"] == recorder["spec"]["selector"] and endpoint["port"] == port["name"]
+    assert flags(recorder)["listen-metrics-urls"].endswith(f":{port['containerPort']}")
+    _, metrics, pods = (group["rules"] for group in objects["PrometheusRule/store-etcd"]["spec"]["groups"])
+    assert all(f'job="{endpoint["relabelings"][0]["replacement"]}"' in rule["expr"] for rule in [*metrics, pods[0]])
+    assert 'cronjob="store-etcd-verify"' in pods[1]["expr"]
+
+
+def test_history_founds_a_cluster_only_during_an_install(packed):
+    settings = f"--set={OWN_KEY},{FROM_HISTORY},startFromHistory.at=1000000042,initContainers[0].name=own"
+    items = list(filter(None, yaml.safe_load_all(helm("template", "store", packed, settings))))
+    named = {item["metadata"]["name"]: item for item in items if item["kind"] in ("StatefulSet", "ConfigMap", "Job")}
+    own, restore, member = containers(named["store-etcd"])
+    assert own["name"] == "own" and "--at=1000000042" in restore["args"]
+    assert f"--self-join-snapshot={restore['args'][-1]}" in member["args"]
+    assert "aws" not in json.dumps(member) and "identity" not in json.dumps(member)
+    seeds = named["store-etcd-seeds"]["data"]
+    assert (seeds["SELF_JOIN"], seeds["FOUNDER"]) == ("join", "")
+    for container in (restore, member):
+        assert container["envFrom"][1] == {"configMapRef": {"name": "store-etcd-founding", "optional": True}}
+
+    allows, forbids = sorted(
+        (it for it in items if it["metadata"]["name"] == "store-etcd-founding"), key=len, reverse=True
+    )
+    assert allows["data"] == {"SELF_JOIN": "create", "FOUNDER": "store-etcd-0"} and "data" not in forbids
+    first, wait, last = (item["metadata"]["annotations"] for item in (allows, named["store-etcd-founded"], forbids))
+    assert first["helm.sh/hook"] == "pre-install" and wait["helm.sh/hook"] == last["helm.sh/hook"]
+    assert int(wait["helm.sh/hook-weight"]) < int(last["helm.sh/hook-weight"])
+
+
+def test_recovery_pod_never_reads_the_history(render):
+    assert len(containers(render(FROM_HISTORY, "recovery.survivor=store-etcd-1")["Pod/store-etcd-1-recovery"])) == 1
 
 
 def test_openshift_chooses_the_ids(packed):
@@ -279,6 +347,13 @@ def test_parent_chart_keeps_its_values(parent):
         ("image.repository=bitnamilegacy/etcd", "rusd's image"),
         ("image.tag=3.5.18-r1", "rusd's image"),
         ("startFromSnapshot.enabled=true", "needs existingClaim"),
+        ("startFromHistory.enabled=true", "needs a bucket"),
+        (f"{BUCKET},startFromHistory.enabled=true", "root password"),
+        (f"{FROM_HISTORY},{SNAPSHOT}", "exclude each other"),
+        (f"{FROM_HISTORY},history.identity.existingSecret=", "needs history.identity"),
+        (f"{FROM_HISTORY},networkPolicy.allowExternalEgress=false", "a way to the bucket"),
+        ("history.enabled=true,history.recipients={age1a},history.verify.enabled=true", "needs history.identity"),
+        ("history.recipients={AGE-SECRET-KEY-1A}", "recipients"),
         ("recovery.survivor=store-etcd-3", "must be one of"),
         ("extraArgs={--force-new-cluster}", "use recovery.survivor"),
         ("extraArgs={--data-dir=/tmp}", "the chart sets it"),

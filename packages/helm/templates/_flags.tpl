@@ -41,6 +41,8 @@ self-join-trusted-ca-file: /etc/rusd/client/ca.crt
 {{- end }}
 {{- if .Values.startFromSnapshot.enabled }}
 self-join-snapshot: {{ print "/snapshot/" .Values.startFromSnapshot.snapshotFilename | quote }}
+{{- else if .Values.startFromHistory.enabled }}
+self-join-snapshot: /snapshot/history.db
 {{- end }}
 {{- end }}
 

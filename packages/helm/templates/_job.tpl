@@ -1,8 +1,11 @@
-{{/* A hook that runs `rusd cluster` commands in order: (dict "root" "suffix" "events" "commands" "credentials"). */}}
+{{/* A hook that runs `rusd cluster` commands in order: (dict "root" "suffix" "events" "commands" "credentials"),
+and optionally weight and timeout. */}}
 {{- define "rusd.job" }}
 {{- $root := .root }}
 {{- $own := $root.Values.preUpgradeJob }}
 {{- $hook := dict "helm.sh/hook" .events "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- with .weight }}{{ $_ := set $hook "helm.sh/hook-weight" . }}{{ end }}
+{{- $timeout := .timeout | default $own.timeout }}
 {{- $annotations := include "rusd.union" (list $root $own.annotations $hook) }}
 ---
 apiVersion: batch/v1
@@ -23,7 +26,7 @@ spec:
         {{- range $commands }}
         - name: {{ first . }}
           {{- include "rusd.containerFields" (list $root $own) | nindent 10 }}
-          args: {{ concat (list "cluster") . (list "--timeout" $own.timeout) | toJson }}
+          args: {{ concat (list "cluster") . (list "--timeout" $timeout) | toJson }}
           env: {{- include "rusd.clientEnv" $root | nindent 12 }}
           resources: {{ toJson $own.resources }}
           volumeMounts:

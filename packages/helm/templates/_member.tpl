@@ -1,7 +1,14 @@
 {{/* The spec of a member's pod, and of the recovery pod. */}}
 {{- define "rusd.memberPod" -}}
 {{ include "rusd.podFields" (list . .Values) }}
-{{- include "rusd.fields" (list . (pick .Values "initContainers" "topologySpreadConstraints" "terminationGracePeriodSeconds" "shareProcessNamespace")) }}
+{{- include "rusd.fields" (list . (pick .Values "topologySpreadConstraints" "terminationGracePeriodSeconds" "shareProcessNamespace")) }}
+{{- if or .Values.initContainers (include "rusd.startsFromHistory" .) }}
+initContainers:
+  {{- include "rusd.expand" (list . .Values.initContainers) | nindent 2 }}
+  {{- if include "rusd.startsFromHistory" . }}
+  - {{ include "rusd.bootstrapContainer" . | indent 4 | trim }}
+  {{- end }}
+{{- end }}
 serviceAccountName: {{ .Values.serviceAccount.name | default (.Values.serviceAccount.create | ternary (include "rusd.fullname" .) "default") }}
 affinity: {{- include "rusd.expand" (list . .Values.affinity) | default (include "rusd.affinityPresets" .) | nindent 2 }}
 containers:
@@ -19,6 +26,9 @@ volumes:
   {{- if .Values.startFromSnapshot.enabled }}
   - name: {{ include "rusd.volumeName" (list . "snapshot") }}
     persistentVolumeClaim: {claimName: {{ tpl .Values.startFromSnapshot.existingClaim . | quote }}}
+  {{- else if include "rusd.startsFromHistory" . }}
+  - {name: {{ include "rusd.volumeName" (list . "snapshot") }}, emptyDir: {}}
+  {{- include "rusd.identityVolume" (list . .Values) | nindent 2 }}
   {{- end }}
   {{- if .Values.prefixQuota.rules }}
   - name: {{ include "rusd.volumeName" (list . "prefix-quotas") }}
@@ -49,7 +59,7 @@ env:
   {{- end }}
   {{- include "rusd.extraEnvVars" . | nindent 2 }}
 envFrom:
-  - configMapRef: {name: {{ include "rusd.fullname" . }}-seeds}
+  {{- include "rusd.seedsEnv" . | nindent 2 }}
   {{- with .Values.extraEnvVarsCM }}
   - configMapRef: {name: {{ tpl . $ | quote }}}
   {{- end }}
@@ -68,7 +78,7 @@ volumeMounts:
   {{- if not (include "rusd.isMounted" (list . "/var/tmp")) }}
   - {name: {{ include "rusd.volumeName" (list . "tmp") }}, mountPath: /var/tmp}
   {{- end }}
-  {{- if .Values.startFromSnapshot.enabled }}
+  {{- if or .Values.startFromSnapshot.enabled (include "rusd.startsFromHistory" .) }}
   - {name: {{ include "rusd.volumeName" (list . "snapshot") }}, mountPath: /snapshot, readOnly: true}
   {{- end }}
   {{- if .Values.prefixQuota.rules }}

@@ -15,7 +15,7 @@
     {{- fail (printf "%s names a path of Bitnami's image. The volume is at /var/lib/etcd, and the certificates are in /etc/rusd" $name) }}
   {{- end }}
 {{- end }}
-{{- range list "/var/lib/etcd" "/etc/rusd" (and .Values.startFromSnapshot.enabled "/snapshot") | compact }}
+{{- range list "/var/lib/etcd" "/etc/rusd" (and (or .Values.startFromSnapshot.enabled .Values.startFromHistory.enabled) "/snapshot") | compact }}
   {{- if include "rusd.isMounted" (list $ .) }}
     {{- fail (printf "extraVolumeMounts cannot have %s: the chart mounts a volume there" .) }}
   {{- end }}
@@ -59,6 +59,28 @@
   {{- if and .enabled (not (and .existingClaim .snapshotFilename)) }}
     {{- fail "startFromSnapshot needs existingClaim and snapshotFilename" }}
   {{- end }}
+{{- end }}
+{{- $history := .Values.history }}
+{{- if .Values.startFromHistory.enabled }}
+  {{- if .Values.startFromSnapshot.enabled }}
+    {{- fail "startFromHistory and startFromSnapshot exclude each other" }}
+  {{- end }}
+  {{- if not (or .Values.startFromHistory.s3Url $history.s3Url) }}
+    {{- fail "startFromHistory needs a bucket: set history.s3Url or startFromHistory.s3Url" }}
+  {{- end }}
+  {{- $password := include "rusd.password" . | fromJson }}
+  {{- if and $password.managed (not .Values.auth.rbac.rootPassword) (not (include "rusd.live" (list . "Secret" $password.secret) | fromJson)) }}
+    {{- fail "startFromHistory needs the recorded cluster's root password: set auth.rbac.existingSecret or auth.rbac.rootPassword, or auth.rbac.create=false if it had none" }}
+  {{- end }}
+  {{- with .Values.networkPolicy }}
+    {{- if and .enabled (not .allowExternalEgress) (not .extraEgress) }}
+      {{- fail "startFromHistory needs a way to the bucket: set networkPolicy.extraEgress" }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- $installsFromIt := and .Values.startFromHistory.enabled .Release.IsInstall (not .Values.startFromHistory.s3Url) }}
+{{- if and $history.recipients (not $history.identity.existingSecret) (or (and $history.enabled $history.verify.enabled) $installsFromIt) }}
+  {{- fail "reading an encrypted history needs history.identity.existingSecret" }}
 {{- end }}
 {{- with .Values.recovery.survivor }}
   {{- if not (and $.Values.persistence.enabled (has . (include "rusd.members" $ | splitList ","))) }}

@@ -11,7 +11,8 @@ spec:
   selector:
     matchLabels: {{ $selector }}
   template:
-    {{- include "rusd.clientPodMetadata" (list . $history "history") | nindent 4 }}
+    {{- $annotations := include "rusd.union" (list . $history.podAnnotations (and .Values.metrics.enabled .Values.metrics.podAnnotations)) }}
+    {{- include "rusd.clientPodMetadata" (list . (dict "podLabels" $history.podLabels "podAnnotations" $annotations) "history") | nindent 4 }}
     spec:
       {{- include "rusd.podFields" (list . $history) | nindent 6 }}
       {{- include "rusd.fields" (list . (pick $history "serviceAccountName")) | indent 6 }}
@@ -21,9 +22,19 @@ spec:
           args:
             - history
             - record
-            - --to={{ $history.s3Url | default "/backup/history" }}
+            - --to={{ include "rusd.historyTarget" . }}
             - --keep={{ $history.keep }}
+            {{- range $history.recipients }}
+            - --recipient={{ . }}
+            {{- end }}
+            {{- if .Values.metrics.enabled }}
+            - --listen-metrics-urls=http://0.0.0.0:{{ .Values.containerPorts.metrics }}
+            {{- end }}
             {{- include "rusd.expand" (list . $history.extraArgs) | nindent 12 }}
+          {{- if .Values.metrics.enabled }}
+          ports:
+            - {name: metrics, containerPort: {{ .Values.containerPorts.metrics }}, protocol: TCP}
+          {{- end }}
           env:
             {{- include "rusd.clientEnv" . | nindent 12 }}
             {{- include "rusd.expand" (list . $history.extraEnvVars) | nindent 12 }}
@@ -44,7 +55,7 @@ spec:
         {{- if not $history.s3Url }}
         - name: backup
           persistentVolumeClaim:
-            claimName: {{ tpl $history.persistence.existingClaim . | default (print (include "rusd.fullname" .) "-history") }}
+            claimName: {{ include "rusd.historyClaim" . }}
         {{- end }}
 {{- if not (or $history.s3Url $history.persistence.existingClaim) }}
 ---

@@ -11,6 +11,7 @@ kind: ConfigMap
 {{ include "rusd.metadata" (dict "root" . "suffix" "-seeds") }}
 data:
   SEEDS: {{ join "," $seeds | quote }}
-  SELF_JOIN: {{ if include "rusd.live" (list . "PersistentVolumeClaim" $surplus) | fromJson }}join{{ else }}{{ .Values.selfJoin }}{{ end }}
+  SELF_JOIN: {{ if or .Values.startFromHistory.enabled (include "rusd.live" (list . "PersistentVolumeClaim" $surplus) | fromJson) }}join{{ else }}{{ .Values.selfJoin }}{{ end }}
+  FOUNDER: ""
   # For the checks of the next upgrade.
   SURVIVOR: {{ quote .Values.recovery.survivor }}

@@ -16,8 +16,11 @@ from . import control_plane, guest, images, lifecycle, losses, network, tools, v
 from .kubeadm_page import kubeadm
 from .processes import RUN, log
 from .release import CHART, in_namespace
+from .site_loss import site_loss
 
-CHART_SCENARIOS = {scenario.__name__.replace("_", "-"): scenario for scenario in lifecycle.SCENARIOS + losses.SCENARIOS}
+CHART_SCENARIOS = {
+    scenario.__name__.replace("_", "-"): scenario for scenario in [*lifecycle.SCENARIOS, *losses.SCENARIOS, site_loss]
+}
 SCENARIOS = [*CHART_SCENARIOS, "kubeadm"]
 
 

@@ -85,7 +85,7 @@ def restore(release: Release) -> None:
     release.follow("helm: Restore")
     lost_cluster = writer.cluster_ids.pop()
     writer.write_some()
-    assert lost_cluster not in writer.cluster_ids
+    assert lost_cluster not in writer.cluster_ids and max(writer.acknowledged.values()) > 10**9
     wait_for("the recorder to continue", lambda: "branch 2" in run(*show))
 
 

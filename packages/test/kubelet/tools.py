@@ -1,9 +1,10 @@
-"""Fetches Kubernetes, Helm and CoreDNS from conda-forge, and builds etcd's programs. Both are cached."""
+"""Fetches Kubernetes, Helm, CoreDNS, MinIO and age from conda-forge, and builds etcd's programs. Both are cached."""
 
 import shutil
 import sys
 
 import build
+import minio
 from machine import need
 from manual import ROOT
 
@@ -14,6 +15,8 @@ CONDA_PACKAGES = [
     *(f"kubernetes-{part}={KUBERNETES}" for part in ("server", "node", "client")),
     "kubernetes-helm=4.2.0",
     "coredns=1.8.4",
+    minio.PACKAGE,
+    "age=1.3.1",
 ]
 GO_PROGRAMS = {"etcd": "go.etcd.io/etcd/server/v3", **build.TOOLS}
 DEBIAN_PROGRAMS = {
@@ -30,7 +33,8 @@ BIN = CACHE / f"tools-{KUBERNETES}/bin"
 def install() -> None:
     for program, package in DEBIAN_PROGRAMS.items():
         need(program, package)
-    if not (BIN / "kubelet").exists():
+    if not (BIN / "minio").exists():
+        shutil.rmtree(BIN.parent, ignore_errors=True)
         conda = shutil.which("micromamba") or shutil.which("conda")
         if conda is None:
             sys.exit("micromamba or conda is missing: Kubernetes is installed from conda-forge")
