@@ -56,6 +56,7 @@ func (j *judge) drill(t *Target, server string, judges ...string) {
 	d.Halt()
 
 	stretches := t.Reach(2, members[0])
+	step.Get(Ask[any](t, "verify", "--endpoints", members[0].Addr))
 	if _, err := Ask[any](t, "show", "--revision", fmt.Sprint(missed)); stretches[1].Branch != 1 || !strings.Contains(fmt.Sprint(err), "is not in the history") {
 		step.Failf("the gap at %d is not told: %+v, %v", missed, stretches, err)
 	}
@@ -162,6 +163,7 @@ func write(d *harness.Drill, n *harness.Node, random *rand.Rand) {
 		lease, prefix := 1+random.Int63n(50), key()[:4]
 		kinds := []proto.Message{
 			put(2, 0), put(100, 0), put(100, 0), put(3000, 0), put(60000, 0), put(100, lease), put(100, lease),
+			&pb.PutRequest{Key: []byte(secretKey), Value: []byte(secretValue)},
 			&pb.LeaseGrantRequest{ID: lease, TTL: leaseSeconds + lease},
 			&pb.LeaseRevokeRequest{ID: 1 + lease%10},
 			&pb.DeleteRangeRequest{Key: prefix, RangeEnd: harness.PrefixEnd(prefix)},

@@ -38,6 +38,7 @@ func run(f *harness.Flags) {
 	costs := f.Bool("costs", false, "measure instead, on an idle machine with 20 GB of free disk")
 	f.IntVar(&j.turns, "turns", 60, "with and without a recorder, for the cost in latency")
 	other := f.String("other", "", "a further etcd to record, such as a 3.4")
+	beside := f.String("beside", "", "an older rusd whose `save` is measured too, with --costs")
 	cases := f.Cases()
 	f.Parse()
 	j.random = rand.New(rand.NewSource(*seed))
@@ -49,6 +50,7 @@ func run(f *harness.Flags) {
 		cases.Run("age", func() { j.age(etcd("3.7")) })
 		cases.Run("memory", j.memory)
 		cases.Run("save", j.saveTime)
+		cases.Run("a day in a bucket", func() { j.dayInBucket(*beside) })
 		cases.End()
 		return
 	}
@@ -63,6 +65,9 @@ func run(f *harness.Flags) {
 	cases.Run("deletion of a million keys on rusd", func() { j.largeDeletion(f.Rusd, 1_000_000, 32) })
 	cases.Run("deletion that needs fragments", func() { j.largeDeletion(f.Rusd, 1200, 256<<10) })
 	cases.Run("bucket", func() { j.bucket(etcd("3.7")) })
+	cases.Run("encrypted in MinIO", func() { j.encrypted(etcd("3.7")) })
+	cases.Run("secrecy", j.secrecy)
+	cases.Run("loss of a site", func() { j.siteLoss(j.Etcd, etcd("3.6"), etcd("3.7"), j.Rusd) })
 	cases.Run("TLS, users and an old etcd", j.guarded)
 	cases.End()
 }

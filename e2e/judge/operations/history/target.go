@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"rusd/e2e/harness"
@@ -19,6 +20,8 @@ type Target struct {
 	dir         string   // for logs and saved files
 	env         []string // all that the commands get
 	recorders   int
+	// The keys of an encrypted history.
+	recordFlags, readFlags []string
 }
 
 // InFolder is a history that is yet to be recorded.
@@ -31,7 +34,7 @@ func InFolder(rusd string) *Target {
 func (t *Target) Record(members []*harness.Node, flags ...string) *harness.Node {
 	t.recorders++
 	name := fmt.Sprint("recorder", t.recorders)
-	args := []string{"history", "record", "--to", t.place}
+	args := append([]string{"history", "record", "--to", t.place}, t.recordFlags...)
 	for i := range members {
 		args = append(args, "--endpoints", members[(i+t.recorders)%len(members)].Addr)
 	}
@@ -44,7 +47,7 @@ func (t *Target) Record(members []*harness.Node, flags ...string) *harness.Node 
 func Ask[Line any](t *Target, command string, flags ...string) (lines []Line, err error) {
 	ctx, cancel := harness.Ctx(patience)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, t.rusd, append([]string{"history", command, "--from", t.place, "-w", "json"}, flags...)...)
+	cmd := exec.CommandContext(ctx, t.rusd, slices.Concat([]string{"history", command, "--from", t.place, "-w", "json"}, t.readFlags, flags)...)
 	var out, notes bytes.Buffer
 	cmd.Env, cmd.Stdout, cmd.Stderr = t.env, &out, &notes
 	if err := cmd.Run(); err != nil {
