@@ -303,6 +303,7 @@ impl Store {
         }
         self.shared.compacted.store(revision, Ordering::SeqCst);
         self.cost.compact(revision);
+        self.observer.iter().for_each(|observer| observer.compacted(revision));
         let is_only = self.compaction_pending().is_none();
         self.jobs.push_back(Job::new(revision, compacted, is_only));
         Ok(compact::meta(compact::SCHEDULED, revision))
