@@ -67,6 +67,9 @@ pub async fn publish(
         "cluster-id" = %core.state().cluster_id,
         "published local member to cluster through raft"
     );
+    if let Some(quotas) = &core.prefix_quotas {
+        quotas.start_measuring().await;
+    }
     if core.cluster_version().is_none() && core.state().leads_alone() {
         decide_version(core, connector, owes_version).await;
     }

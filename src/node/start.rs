@@ -483,9 +483,9 @@ impl Base<'_> {
         let quota = quota.filter(|_| setup.is_automatic);
         let quotas = PrefixQuotas::new(quota, self.reader.clone(), self.raft.request_timeout());
         machine.observe_usage(quotas.clone());
-        let (kept, clock) = (quotas.clone(), self.clock.clone());
-        rt::supervise(&rt::named_thread("quota-keeper"), clock.clone(), move || {
-            QuotaKeeper::new(kept.clone(), setup.file.clone(), clock.clone())
+        let (kept, raft) = (quotas.clone(), self.raft.clone());
+        rt::supervise(&rt::named_thread("quota-keeper"), self.clock.clone(), move || {
+            QuotaKeeper::new(kept.clone(), setup.file.clone(), raft.clone())
         });
         quotas
     }

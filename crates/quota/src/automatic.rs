@@ -1,59 +1,43 @@
 //! The limits of `--prefix-quota-auto`.
 //!
-//! Below a threshold every write passes. Above it, a prefix may have grown by no more than what is
-//! still free below a ceiling; by twice that for updates. So a prefix that grows fast stops at the
-//! threshold, one that grows slowly stops halfway to the ceiling, and the others keep the rest.
-//! This is the dynamic threshold of shared switch buffers (Choudhury and Hahne, 1998).
+//! Growth is measured from when the store passes a threshold. From there a prefix may take a
+//! quarter of what is free below a ceiling, and the others keep the rest. So any number of prefixes
+//! stays below the ceiling. This is the dynamic threshold of shared switch buffers (Choudhury and
+//! Hahne, 1998).
 //!
-//! All percentages are of `--quota-backend-bytes`.
+//! The limit depends on a prefix only by its growth, and falls with that. So a prefix that has not
+//! grown is the last to be refused, whatever its size.
+//!
+//! All percentages are of `--quota-backend-bytes`. The store's *fill* is its size in use, and the
+//! tombstones that deleting every key would add. Its *level* also has what steady prefixes will
+//! write until the next compaction.
 
-use crate::refusal::Limit;
+mod growth;
+
+use crate::refusal::{FullStore, Limit};
 use crate::table::{Account, UsageTable};
 use crate::write::Charge;
-use std::time::Duration;
+use bytes::Bytes;
 
-/// The thresholds for creations and for updates. Between them is the reserve for updates.
+/// The level up to which creations pass, and from which growth is measured.
 const CREATE_PERCENT: i64 = 80;
+/// The level up to which updates pass.
 const UPDATE_PERCENT: i64 = 85;
-/// Only leases, deletions and the steps of a deletion go beyond.
+/// Only leases and the steps of a deletion take the fill beyond.
 const CEILING_PERCENT: i64 = 95;
 /// A prefix that is refused may still take the steps of a deletion, while its old revisions are
-/// below the first percentage and the store is below the second.
+/// below the first percentage and the fill is below the second.
 const DELETION_PERCENT: (i64, i64) = (2, 98);
-/// The thresholds are lower by what other prefixes will write until the next compaction, but by no
-/// more than this.
+/// The level exceeds the fill by no more than this.
 const REGROWTH_PERCENT_MAX: i64 = 10;
-/// While the database file is above the ceiling, a prefix may have grown by this much.
+/// Once the database file is above the ceiling, a prefix may grow by this much.
 const FULL_FILE_GROWTH_PERCENT: i64 = 10;
-/// A member has at most this much in flight for a prefix, and one write more. It bounds what
-/// members admit without knowing of each other.
+/// A member has at most this much in flight, and one write more. It bounds what members admit
+/// without knowing of each other, and so is also the least growth that is worth acting on.
 const IN_FLIGHT_PERCENT: i64 = 1;
-/// How often growth is sampled.
-pub const GROWTH_INTERVAL: Duration = Duration::from_secs(10);
-/// A prefix that gains less than this fraction of the quota in an interval is steady. Its growth is
-/// then forgotten, while the store is below the percentage.
-const STEADY_DIVISOR: i64 = 500;
-const FORGET_PERCENT: i64 = 75;
-/// Prefixes with accounts of their own. They are few, so that a client which invents prefixes soon
-/// writes to the one account of the others.
+/// Prefixes with accounts of their own, and as many of Kubernetes' resources. They are few, so that
+/// a client which invents prefixes soon writes to the one account of the others.
 pub(crate) const PREFIXES_MAX: usize = 250;
-/// When that account has gained this fraction of the quota, the largest prefixes are found again.
-const OVERFLOW_DIVISOR: i64 = 200;
-/// Below `/registry/`, these never share an account with such a client, however small they are.
-const PINNED_RESOURCES: [&[u8]; 8] = [
-    b"configmaps/",
-    b"deployments/",
-    b"endpointslices/",
-    b"minions/",
-    b"pods/",
-    b"replicasets/",
-    b"secrets/",
-    b"services/",
-];
-
-pub(crate) fn is_pinned(prefix: &[u8]) -> bool {
-    prefix.strip_prefix(b"/registry/").is_some_and(|name| PINNED_RESOURCES.contains(&name))
-}
 
 /// Sizes of the store, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -64,114 +48,156 @@ pub struct StoreSize {
     pub file: u64,
 }
 
-/// The automatic mode, for a quota of so many bytes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Automatic(pub i64);
+/// The reason why growth is limited. Growth is measured from when it arises.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pressure {
+    None,
+    /// The database file is at the ceiling, although the level is low.
+    File,
+    /// The level is at [`CREATE_PERCENT`].
+    Level,
+}
+
+/// The automatic mode of one member. Sizes are in bytes.
+#[derive(Debug)]
+pub(crate) struct Automatic {
+    quota: i64,
+    pressure: Pressure,
+    /// The size in use beside the rows of keys: etcd's leases, users and members.
+    overhead: i64,
+    file: i64,
+    /// By how much prefixes have beaten their records since growth last faded.
+    gained: i64,
+    /// The table still has what a compaction has freed, or is of another store. Until it is
+    /// counted again no records are set, since steady prefixes would seem to set them.
+    is_stale: bool,
+}
 
 impl Automatic {
-    fn percent(self, percent: i64) -> i64 {
-        self.0 / 100 * percent
+    pub fn new(quota: i64) -> Automatic {
+        let pressure = Pressure::None;
+        Automatic { quota, pressure, overhead: 0, file: 0, gained: 0, is_stale: false }
     }
 
-    /// The usage of a prefix when the next compaction comes, if it goes on as before.
-    fn expected(self, account: &Account) -> i64 {
-        account.usage.bytes() + account.regrowth().min(self.percent(REGROWTH_PERCENT_MAX))
+    fn percent(&self, percent: i64) -> i64 {
+        self.quota * percent / 100
     }
 
-    /// The bytes that the prefix of `account` may add, which may be negative, and the limit that
-    /// follows.
-    pub fn room(
-        self,
-        table: &UsageTable,
-        account: &Account,
-        size: StoreSize,
-        creates: bool,
-    ) -> (i64, Limit) {
-        let (used, in_use, file) = (account.usage.bytes(), size.in_use as i64, size.file as i64);
-        let (growth, free) = (used - account.baseline, self.percent(CEILING_PERCENT) - in_use);
-        let regrowth =
-            (table.regrowth - account.regrowth()).min(self.percent(REGROWTH_PERCENT_MAX));
-        // A write adds to the growth, and takes from what is free.
-        let (threshold, share) = match creates {
-            true => (CREATE_PERCENT, (free - growth) / 2),
-            false => (UPDATE_PERCENT, (2 * free - growth) / 3),
-        };
-        let room = (self.percent(threshold) - in_use - regrowth).max(share.min(free));
-        let file_room = self.percent(FULL_FILE_GROWTH_PERCENT) - growth;
-        let percent = |bytes: i64| bytes / self.percent(1).max(1);
-        let is_file_full = file >= self.percent(CEILING_PERCENT) && room > 0 && file_room < room;
-        match is_file_full {
-            true => (file_room, Limit::FileSize(used + file_room, percent(file))),
-            false => (room, Limit::Growth(used + room, percent(in_use))),
+    fn in_percent(&self, bytes: i64) -> i64 {
+        bytes * 100 / self.quota.max(1)
+    }
+
+    fn fill(&self, table: &UsageTable) -> i64 {
+        self.overhead + table.totals().file_bytes + table.totals().reserve
+    }
+
+    fn level(&self, table: &UsageTable) -> i64 {
+        let fill = self.fill(table);
+        let regrowth = table.totals().regrowth.min(self.percent(REGROWTH_PERCENT_MAX));
+        // A forecast must not make the store full.
+        fill.max((fill + regrowth).min(self.percent(UPDATE_PERCENT)))
+    }
+
+    /// The bytes that a prefix may add, which may be negative, if the store has `more` bytes.
+    fn room(&self, table: &UsageTable, growth: i64, more: i64, creates: bool) -> i64 {
+        let level = self.level(table) + more;
+        let below_threshold = self.percent(CREATE_PERCENT) - level;
+        let growth = if self.pressure == Pressure::Level { growth } else { -below_threshold };
+        let free = self.percent(CEILING_PERCENT) - level;
+        // With a quarter, a prefix that is at the threshold for updates stays below 88% after a
+        // restart has erased its growth. A write adds to the growth, and takes from what is free.
+        let share = (free + growth) / 4 - growth;
+        if creates { share } else { share.max(self.percent(UPDATE_PERCENT) - level) }
+    }
+
+    /// The bytes that a prefix may add while the database file is full.
+    fn file_room(&self, growth: i64) -> i64 {
+        match self.pressure {
+            Pressure::File => self.percent(FULL_FILE_GROWTH_PERCENT) - growth,
+            Pressure::None | Pressure::Level => i64::MAX,
         }
     }
 
-    /// The limit that `charge` would exceed. `in_flight` is that of the prefix, and `size` includes
-    /// that of all.
+    /// The usage from which the prefix of `account` may create no key.
+    pub fn limit(&self, table: &UsageTable, account: &Account) -> i64 {
+        let (used, growth) = (account.footprint.usage.bytes(), account.growth());
+        let room = self.room(table, growth, 0, true).min(self.file_room(growth)).max(0);
+        // The room is in bytes of the database file, of which the usage is only a part.
+        let part = if used == 0 { 1.0 } else { used as f64 / account.size() as f64 };
+        used + (room as f64 * part) as i64
+    }
+
+    /// The limit that `charge` would exceed, if other puts came first: `own` bytes of its prefix,
+    /// and `all` bytes in total.
     pub fn exceeded(
-        self,
+        &self,
         table: &UsageTable,
-        (mut account, in_flight): (Account, &Charge),
-        size: StoreSize,
+        account: &Account,
+        (own, all): (i64, i64),
         charge: &Charge,
     ) -> Option<Limit> {
-        let regrowth = account.regrowth();
-        account.usage.old_bytes += in_flight.bytes;
-        // The table's sum has the regrowth without what is in flight.
-        account.peak = account.usage.bytes() + regrowth;
-        let (room, limit) = self.room(table, &account, size, charge.created_keys > 0);
+        let (growth, fill) = ((account.size() + own - account.baseline).max(0), self.fill(table));
         let may_be_deletion = charge.enlarging_puts == 0
-            && account.usage.old_bytes < self.percent(DELETION_PERCENT.0)
-            && size.in_use as i64 + charge.file_bytes < self.percent(DELETION_PERCENT.1);
-        (charge.file_bytes > room && !may_be_deletion).then_some(limit)
+            && account.footprint.usage.old_bytes + own < self.percent(DELETION_PERCENT.0)
+            && fill + all + charge.size < self.percent(DELETION_PERCENT.1);
+        let creates = charge.added_keys() > 0;
+        let (room, used) =
+            (self.room(table, growth, all, creates), account.footprint.usage.bytes());
+        let is_too_large = charge.size > self.room(table, 0, all, creates);
+        let passes_ceiling = fill + all + charge.size > self.percent(CEILING_PERCENT);
+        if may_be_deletion {
+            None
+        } else if passes_ceiling || is_too_large && !self.has_grown(account) {
+            Some(self.store_full(table))
+        } else if charge.size > room {
+            Some(Limit::Growth { limit: used + room.max(0), percent: self.in_percent(fill) })
+        } else if charge.size > self.file_room(growth) {
+            Some(Limit::FileSize { percent: self.in_percent(self.file) })
+        } else {
+            None
+        }
+    }
+
+    /// The limit of a write that would raise NOSPACE.
+    pub fn alarm_limit(&self, table: &UsageTable, charge: &Charge) -> Limit {
+        match self.pressure == Pressure::Level || self.fill(table) + charge.size >= self.quota {
+            true => self.store_full(table),
+            false => Limit::FileSize { percent: self.in_percent(self.file) },
+        }
+    }
+
+    fn store_full(&self, table: &UsageTable) -> Limit {
+        let named = |(prefix, account): (&[u8], &Account)| {
+            (Bytes::copy_from_slice(prefix), account.footprint.usage.bytes())
+        };
+        let largest = table.iter().max_by_key(|(prefix, account)| (account.size(), *prefix));
+        let grown = table.iter().filter(|(_, account)| self.has_grown(account));
+        let grown = grown.max_by_key(|(prefix, account)| (account.growth(), *prefix));
+        Limit::StoreFull(Box::new(FullStore {
+            percent: self.in_percent(self.fill(table)),
+            reserve_percent: self.in_percent(table.totals().reserve),
+            largest: largest.map(named),
+            grown_most: grown.map(named),
+        }))
+    }
+
+    fn has_grown(&self, account: &Account) -> bool {
+        self.notable_growth(account) > 0
+    }
+
+    /// The growth in whole steps of [`IN_FLIGHT_PERCENT`], so that a few writes blame no prefix.
+    pub fn notable_growth(&self, account: &Account) -> i64 {
+        account.growth() - account.growth() % self.percent(IN_FLIGHT_PERCENT).max(1)
     }
 
     /// Whether a prefix in the overflow may have become large.
-    pub fn has_overflow_grown(self, table: &UsageTable) -> bool {
-        table.overflow_growth > self.0 / OVERFLOW_DIVISOR
+    pub fn has_overflow_grown(&self, table: &UsageTable) -> bool {
+        table.overflow_growth > self.percent(IN_FLIGHT_PERCENT)
     }
 
-    /// Whether a write must wait for some of its prefix's `in_flight` to be applied.
-    pub fn is_busy(self, in_flight: &Charge) -> bool {
-        in_flight.file_bytes > self.percent(IN_FLIGHT_PERCENT)
-    }
-
-    /// Begins to measure growth. What grew before is not known, so the part of the store above the
-    /// threshold is attributed by size. Otherwise each restart would give a culprit more.
-    pub fn start(self, table: &mut UsageTable, size: StoreSize) {
-        let in_use = size.in_use.max(1) as f64;
-        let excess = (1.0 - self.percent(CREATE_PERCENT) as f64 / in_use).max(0.0);
-        table.update(|_, account| {
-            let used = account.usage.bytes();
-            account.baseline = used - (used as f64 * excess) as i64;
-            account.sampled = (used, used);
-        });
-    }
-
-    /// Carries what is known of growth over to a table that was counted again.
-    pub fn inherit(self, table: &mut UsageTable, before: &UsageTable, was_compacted: bool) {
-        table.update(|prefix, account| {
-            let known = prefix.map_or(before.overflow.as_ref(), |it| before.accounts.get(it));
-            let Some(known) = known else { return };
-            let peak = if was_compacted { known.usage.bytes() } else { known.peak };
-            *account = Account { usage: account.usage, peak, ..*known };
-            account.baseline = account.baseline.min(self.expected(account));
-        });
-    }
-
-    /// Forgets the growth of steady prefixes. To be called every [`GROWTH_INTERVAL`].
-    pub fn sample(self, table: &mut UsageTable, size: StoreSize) {
-        let regrowth = table.regrowth.min(self.percent(REGROWTH_PERCENT_MAX));
-        let forgets = size.in_use as i64 + regrowth < self.percent(FORGET_PERCENT);
-        table.update(|_, account| {
-            if account.usage.bytes() == account.sampled.0 {
-                account.peak = 0;
-            }
-            let expected = self.expected(account);
-            if forgets && expected - account.sampled.1 < self.0 / STEADY_DIVISOR {
-                account.baseline = expected;
-            }
-            account.sampled = (account.usage.bytes(), expected);
-        });
+    /// Whether a write must wait for some of the bytes in flight to be applied. Its prefix's `own`
+    /// count twice, so that one prefix leaves half to the others.
+    pub fn is_busy(&self, (own, all): (i64, i64)) -> bool {
+        own + all > self.percent(IN_FLIGHT_PERCENT)
     }
 }

@@ -9,7 +9,7 @@ use rusd_mvcc::usage::Usage;
 pub(crate) const CHILDREN_MAX: usize = 10_000;
 /// Updates may exceed a limit of bytes by this fraction of it: a tenth.
 const RESERVE_DIVISOR: i64 = 10;
-/// Kubernetes' leases may take a prefix to this multiple of its limits.
+/// New Kubernetes leases may take a prefix to this multiple of its limits. Renewals have none.
 const LEASE_FACTOR: i64 = 2;
 /// A member has at most this fraction of a limit in flight, and one write more. It bounds what
 /// members admit without knowing of each other.
@@ -23,13 +23,15 @@ pub(crate) fn exceeded(
     charge: &Charge,
 ) -> Option<Limit> {
     let factor = if charge.lease_puts == charge.puts { LEASE_FACTOR } else { 1 };
-    let keys = usage.keys + in_flight.created_keys + charge.created_keys;
-    if let Some(limit) = rule.keys.filter(|limit| charge.created_keys > 0 && keys > limit * factor)
-    {
+    // Deletions in flight do not count: two writes may delete the same key.
+    let keys = usage.keys + in_flight.created_keys + charge.added_keys();
+    let may_add_keys =
+        charge.added_keys() > 0 || charge.created_keys > 0 && in_flight.created_keys > 0;
+    if let Some(limit) = rule.keys.filter(|limit| may_add_keys && keys > limit * factor) {
         return Some(Limit::Keys(limit));
     }
     let limit = rule.bytes?;
-    let reserve = if charge.created_keys == 0 { limit / RESERVE_DIVISOR } else { 0 };
+    let reserve = if charge.added_keys() == 0 { limit / RESERVE_DIVISOR } else { 0 };
     let fits = usage.bytes() + in_flight.bytes + charge.bytes <= limit * factor + reserve;
     // Keys that alone exceed the limit, after it was lowered, must still be deletable.
     let may_be_deletion =

@@ -61,6 +61,19 @@ impl Rules {
         self.0.len()
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Rule> {
+        self.0.iter()
+    }
+
+    /// Describes each prefix that is valid, but probably matches other keys than were meant.
+    pub fn warnings(&self) -> Vec<String> {
+        let describe = |rule: &Rule| {
+            let prefix = String::from_utf8_lossy(&rule.prefix);
+            Some(format!("the prefix {prefix:?} {}", suspicion(&prefix)?))
+        };
+        self.0.iter().filter_map(describe).collect()
+    }
+
     /// Equal for equal rules, whatever their order, units and comments.
     pub fn digest(&self) -> u64 {
         let mut bytes = Vec::new();
@@ -85,6 +98,46 @@ impl Rules {
         };
         Some((rule, &key[..rule.prefix.len() + child]))
     }
+}
+
+/// Why `prefix` looks like a mistake, if it does.
+fn suspicion(prefix: &str) -> Option<&'static str> {
+    let is_invisible = |c: char| {
+        c != ' ' && c.is_whitespace() || c.is_control() || "\u{200b}\u{2060}\u{feff}".contains(c)
+    };
+    if prefix.contains(['“', '”', '„', '‘', '’', '‚', '«', '»', '‹', '›', '`', '´'])
+    {
+        Some("includes its typographic quotes. Write plain quotes, or none")
+    } else if prefix.starts_with(['"', '\'']) || prefix.ends_with(['"', '\'', ',', ';']) {
+        Some("includes a quote or a separator, which keys must have too")
+    } else if prefix.contains(['*', '?', '[', '{', '^', '$', '<', '…'])
+        || prefix.contains(".+")
+        || prefix.ends_with(['%'])
+        || prefix.ends_with("...")
+    {
+        Some("is no pattern: keys must begin with these very characters. /a/ covers all below it")
+    } else if prefix.contains(is_invisible) || prefix.trim() != prefix {
+        Some("includes a space or an invisible character, which keys must have too")
+    } else {
+        None
+    }
+}
+
+/// Parses a limit, such as `100000`, `100_000`, `1e5` or `500Mi`. Leading zeros mean nothing,
+/// although YAML 1.1 and Go read them as octal.
+fn parse_limit(text: &str) -> Option<i64> {
+    let text = text.strip_prefix('+').unwrap_or(text);
+    if !text.starts_with(|c: char| c.is_ascii_digit() || c == '.') {
+        return None;
+    }
+    let text = text.replace('_', "");
+    let number = match text.parse::<f64>() {
+        // In many countries, 1.000 is a thousand.
+        Ok(number) if number.fract() != 0.0 || text.ends_with(".000") => return None,
+        Ok(number) => number as u64,
+        Err(_) => units::size(&text)?,
+    };
+    (number <= LIMIT_MAX).then_some(number as i64)
 }
 
 /// Reads YAML's events directly, because an error must name its line.
@@ -184,7 +237,6 @@ impl YamlReader<'_, '_> {
 impl Rule {
     /// Sets a field. The error says what is wanted.
     fn set(&mut self, field: &str, value: &str) -> Result<(), &'static str> {
-        let limit = |number: Option<u64>| number.filter(|it| *it <= LIMIT_MAX).map(|it| it as i64);
         match (field, value.to_ascii_lowercase().as_str()) {
             ("prefix", _) if (1..=NAME_BYTES_MAX).contains(&value.len()) => {
                 self.prefix = value.into();
@@ -193,10 +245,12 @@ impl Rule {
             ("each-child", "true" | "yes") => self.is_per_child = true,
             ("each-child", "false" | "no") => self.is_per_child = false,
             ("each-child", _) => return Err("true or false"),
-            ("bytes", _) => {
-                self.bytes = Some(limit(units::size(value)).ok_or("a size, such as 500Mi")?);
+            ("bytes", _) => self.bytes = Some(parse_limit(value).ok_or("a size, such as 500Mi")?),
+            ("keys", lower) => {
+                let is_size = lower.ends_with(['b', 'i']) && !lower.starts_with("0x");
+                let keys = parse_limit(value).filter(|_| !is_size);
+                self.keys = Some(keys.ok_or("a whole number, such as 100000 or 100k")?);
             }
-            ("keys", _) => self.keys = Some(limit(value.parse().ok()).ok_or("a whole number")?),
             ("action", "enforce") => self.is_enforced = true,
             ("action", "warn") => self.is_enforced = false,
             ("action", _) => return Err("enforce or warn"),
@@ -268,6 +322,52 @@ mod tests {
             assert!(text.starts_with(error), "{to}: {text}");
         }
         assert_eq!(Rules::parse(b"rules: []"), Ok(Rules::default()));
+    }
+
+    #[test]
+    fn both_limits_take_numbers_as_people_write_them() {
+        let limits = |number: &str| {
+            let file = |field| format!("rules:\n- prefix: /a/\n  {field}: {number}");
+            let rule = |field| Rules::parse(file(field).as_bytes()).ok().map(|it| it.0[0].clone());
+            (rule("bytes").and_then(|it| it.bytes), rule("keys").and_then(|it| it.keys))
+        };
+        for text in ["100000", "100_000", "0100000", "+100000", "1e5", "1e+05", "100000.0", "100k"]
+        {
+            assert_eq!(limits(text), (Some(100_000), Some(100_000)), "{text}");
+        }
+        for (text, number) in [("0", 0), ("0500", 500), ("089", 89), ("0x1b", 27), ("1.5K", 1500)] {
+            assert_eq!(limits(text), (Some(number), Some(number)), "{text}");
+        }
+        assert_eq!(limits("1_000Ki"), (Some(1_024_000), None));
+        assert_eq!(limits("0500 KB"), (Some(500_000), None));
+        for text in ["100,000", "100.000", "100 000", "1.5", "-1", "_1", "1e99", ".inf", "nan", ""]
+        {
+            assert_eq!(limits(text), (None, None), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_prefix_that_looks_like_a_mistake_gets_a_warning() {
+        for (prefix, warning) in [
+            ("/jobs/*", "is no pattern"),
+            ("/tenants/*/jobs/", "is no pattern"),
+            ("^/jobs/.+", "is no pattern"),
+            ("/tenants/{name}/", "is no pattern"),
+            ("/jobs/...", "is no pattern"),
+            ("“/jobs/”", "typographic quotes"),
+            ("„/jobs/“", "typographic quotes"),
+            ("‘/jobs/’", "typographic quotes"),
+            ("/jobs/\"", "a quote or a separator"),
+            ("/jobs/,", "a quote or a separator"),
+            ("'/jobs/ '", "a space"),
+            ("/jobs/\u{a0}", "invisible"),
+        ] {
+            let file = format!("rules:\n- prefix: {prefix}\n  keys: 1");
+            let warnings = Rules::parse(file.as_bytes()).unwrap().warnings();
+            assert!(warnings.len() == 1 && warnings[0].contains(warning), "{prefix}: {warnings:?}");
+        }
+        let plain = "rules: [{prefix: '/équipe a/v1.2-x_y:z/', keys: 1}]";
+        assert_eq!(Rules::parse(plain.as_bytes()).unwrap().warnings(), [""; 0]);
     }
 
     #[test]

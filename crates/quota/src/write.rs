@@ -1,11 +1,15 @@
 //! What a write would add to the store, and which writes must stay possible.
 
-use rusd_mvcc::size::row_cost;
+use crate::layout::{self, Content};
+use crate::refusal::Mode;
+use crate::rules::Rules;
+use bytes::Bytes;
+use rusd_mvcc::Reader;
+use rusd_mvcc::usage::{put_file_bytes, tombstone_file_bytes};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Bytes of a row's encoded fields beside its key and value, with a lease and large revisions.
 const ROW_FIELDS_BYTES: usize = 32;
-/// Bytes of the key under which the database file has a row.
-const REVISION_KEY_BYTES: usize = 17;
 /// Largest row that counts as a Kubernetes lease, or as its record of compactions.
 const ESSENTIAL_BYTES_MAX: i64 = 4096;
 /// By how much an update may enlarge a row and still count as a step of its deletion. Kubernetes
@@ -13,8 +17,59 @@ const ESSENTIAL_BYTES_MAX: i64 = 4096;
 const SMALL_GROWTH_BYTES_MAX: i64 = 512;
 /// Kubernetes compacts only after it has written this key (`storage/etcd3/compact.go`).
 const COMPACTION_KEY: &[u8] = b"compact_rev_key";
-/// Below a Kubernetes prefix: heartbeats of nodes and leaders, and those of API servers.
-const LEASE_DIRECTORIES: [&[u8]; 2] = [b"leases/", b"masterleases/"];
+
+/// A put or a transaction.
+#[derive(Clone, Debug, Default)]
+pub struct Write<'a> {
+    pub puts: Vec<Put<'a>>,
+    /// Existing keys that it deletes, from [`Write::find_deleted`]. Each makes up for a creation
+    /// under its prefix.
+    pub deleted: Vec<Bytes>,
+    /// Whether the request is so large that it would raise NOSPACE, whichever branch it takes.
+    pub raises_alarm: bool,
+}
+
+impl Write<'_> {
+    /// Finds the keys in `ranges` that make up for this write's creations: at most one for each
+    /// creation and mode. It visits each range once, or until all are found.
+    pub fn find_deleted(
+        &self,
+        ranges: &[(&[u8], &[u8])],
+        rules: &Rules,
+        reader: &Reader,
+    ) -> Vec<Bytes> {
+        let mut wanted = BTreeMap::<_, usize>::new();
+        for put in self.puts.iter().filter(|put| put.replaced_bytes.is_none()) {
+            prefixes(rules, put.key).for_each(|prefix| *wanted.entry(prefix).or_default() += 1);
+        }
+        let written = BTreeSet::from_iter(self.puts.iter().map(|put| put.key));
+        let mut deleted = BTreeSet::new();
+        for (key, range_end) in ranges {
+            reader.visit_keys(key, range_end, |key| {
+                if written.contains(&key[..]) || deleted.contains(&key) {
+                    return true;
+                }
+                let mut is_wanted = false;
+                for prefix in prefixes(rules, &key) {
+                    wanted.retain(|wanted, count| {
+                        is_wanted |= *wanted == prefix;
+                        *count -= usize::from(*wanted == prefix);
+                        *count > 0
+                    });
+                }
+                deleted.extend(is_wanted.then_some(key));
+                !wanted.is_empty()
+            });
+        }
+        Vec::from_iter(deleted)
+    }
+}
+
+/// The prefixes of `key` in both modes.
+fn prefixes<'a>(rules: &Rules, key: &'a [u8]) -> impl Iterator<Item = (Mode, &'a [u8])> + use<'a> {
+    let of_rule = rules.find(key).map(|(_, prefix)| (Mode::Rule, prefix));
+    of_rule.into_iter().chain([(Mode::Automatic, layout::locate(key).0)])
+}
 
 /// One put of a request.
 #[derive(Clone, Copy, Debug)]
@@ -38,12 +93,14 @@ impl Put<'_> {
         self.key == COMPACTION_KEY && self.row_bytes() <= ESSENTIAL_BYTES_MAX
     }
 
-    /// Whether it writes a Kubernetes lease: one below the key's first directory, or directly below
-    /// its first `prefix_bytes`.
-    pub(crate) fn is_lease(&self, prefix_bytes: usize) -> bool {
-        let second = self.key.iter().skip(1).position(|byte| *byte == b'/').map_or(0, |at| at + 2);
-        let is_at = |at: usize| LEASE_DIRECTORIES.iter().any(|it| self.key[at..].starts_with(it));
-        self.row_bytes() <= ESSENTIAL_BYTES_MAX && (is_at(second) || is_at(prefix_bytes))
+    /// Whether it writes a Kubernetes lease, if its prefix has this content.
+    pub(crate) fn is_lease(&self, content: Content) -> bool {
+        content == Content::Leases && self.row_bytes() <= ESSENTIAL_BYTES_MAX
+    }
+
+    /// Whether the automatic mode can refuse it.
+    pub fn is_covered(&self) -> bool {
+        !self.precedes_compaction() && !self.is_lease(layout::locate(self.key).1)
     }
 }
 
@@ -52,10 +109,12 @@ impl Put<'_> {
 pub(crate) struct Charge {
     pub puts: i64,
     pub created_keys: i64,
+    /// Keys that are deleted with them.
+    pub deleted_keys: i64,
     /// Of their rows.
     pub bytes: i64,
-    /// What the rows add to the database file, with the unused parts of their pages.
-    pub file_bytes: i64,
+    /// What they add to [`Account::size`](crate::table::Account::size).
+    pub size: i64,
     /// The puts that create a key, or enlarge it by more than a deletion needs.
     pub enlarging_puts: i64,
     pub lease_puts: i64,
@@ -63,24 +122,32 @@ pub(crate) struct Charge {
 
 impl Charge {
     pub fn of(put: &Put<'_>, is_lease: bool) -> Charge {
-        let bytes = put.row_bytes();
+        let (bytes, created_keys) = (put.row_bytes(), i64::from(put.replaced_bytes.is_none()));
         let is_small = |before: u32| bytes <= i64::from(before) + SMALL_GROWTH_BYTES_MAX;
+        let tombstone = created_keys * tombstone_file_bytes(put.key.len());
         Charge {
             puts: 1,
-            created_keys: put.replaced_bytes.is_none().into(),
+            created_keys,
+            deleted_keys: 0,
             bytes,
-            file_bytes: row_cost(REVISION_KEY_BYTES, bytes as usize) as i64,
+            size: put_file_bytes(bytes as usize) + tombstone,
             enlarging_puts: (!put.replaced_bytes.is_some_and(is_small)).into(),
             lease_puts: is_lease.into(),
         }
+    }
+
+    /// By how many keys the prefix grows. A write that adds none counts as an update.
+    pub fn added_keys(&self) -> i64 {
+        (self.created_keys - self.deleted_keys).max(0)
     }
 
     /// Adds `other` so many times; -1 takes it back.
     pub fn add(&mut self, other: &Charge, times: i64) {
         self.puts += times * other.puts;
         self.created_keys += times * other.created_keys;
+        self.deleted_keys += times * other.deleted_keys;
         self.bytes += times * other.bytes;
-        self.file_bytes += times * other.file_bytes;
+        self.size += times * other.size;
         self.enlarging_puts += times * other.enlarging_puts;
         self.lease_puts += times * other.lease_puts;
     }

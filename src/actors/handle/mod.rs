@@ -16,7 +16,7 @@ pub mod watch;
 pub(crate) use crate::actors::auth::AuthClient;
 pub(crate) use crate::actors::node_state::NodeState;
 pub(crate) use crate::actors::node_state::ShutdownGuard;
-pub(crate) use crate::actors::quota_keeper::handle::{PrefixQuotas, QuotaPermit};
+pub(crate) use crate::actors::quota_keeper::handle::{PrefixQuotas, QuotaAttempt, QuotaPermit};
 #[doc(hidden)]
 #[allow(deprecated)]
 pub use crate::deprecated::{auth_handle::AuthHandle, core::Core};

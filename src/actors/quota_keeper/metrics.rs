@@ -8,7 +8,7 @@ use rusd_quota::{Mode, OTHER_PREFIXES, PrefixReport, Refusal, Rules};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Prefixes of each mode whose usage is shown.
+/// Prefixes of each mode whose usage is shown, beside one for each rule.
 pub(super) const PREFIXES_MAX: usize = 50;
 /// Prefixes with counters of their own. Later ones share one.
 const COUNTED_PREFIXES_MAX: usize = 100;
@@ -23,12 +23,19 @@ pub(super) fn set_usage(report: &[PrefixReport], untracked_bytes: i64) {
         &metrics.prefix_limit_bytes,
         &metrics.prefix_used_keys,
         &metrics.prefix_limit_keys,
+        &metrics.prefix_growth_bytes,
     ];
     gauges.iter().for_each(|gauge| gauge.reset());
-    for PrefixReport { mode, prefix, usage, bytes_limit, keys_limit } in report {
+    for PrefixReport { mode, prefix, usage, bytes_limit, keys_limit, growth } in report {
         let (bytes, prefix) = (usage.bytes(), printable(prefix));
-        let values =
-            [Some(bytes), Some(usage.old_bytes), *bytes_limit, Some(usage.keys), *keys_limit];
+        let values = [
+            Some(bytes),
+            Some(usage.old_bytes),
+            *bytes_limit,
+            Some(usage.keys),
+            *keys_limit,
+            *growth,
+        ];
         for (gauge, value) in gauges.iter().zip(values).filter_map(|(it, value)| Some((it, value?)))
         {
             gauge.with_label_values(&[mode.name(), &prefix]).set(value);

@@ -1,8 +1,10 @@
 //! QuotaKeeper: counts the usage of prefixes after a start, a compaction, a new store or new rules,
-//! and reloads `--prefix-quota-file`. It runs only with prefix quotas, on a thread of its own.
+//! releases the reservations of abandoned writes, and reloads `--prefix-quota-file`. It runs only
+//! with prefix quotas, on a thread of its own.
 //!
 //! A write that fits never waits for it. `crates/quota` has the decisions.
 
+mod barriers;
 pub mod handle;
 mod metrics;
 mod rules_file;
@@ -10,13 +12,14 @@ mod rules_file;
 pub use handle::PrefixQuotas;
 pub use rules_file::RulesFile;
 
+use crate::actors::raft::handle::RaftHandle;
 use crate::actors::rt::{Life, Restartable};
+use barriers::BarrierProposer;
 use rusd_base::clock::Clock;
-use rusd_quota::GROWTH_INTERVAL;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How often it checks whether a count is due.
+/// How often it checks whether a count or a barrier is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const RELOAD_INTERVAL: Duration = Duration::from_millis(500);
 /// With more prefixes than a table holds, it finds the largest ones again after at least this long,
@@ -28,17 +31,18 @@ pub struct QuotaKeeper {
     quotas: Arc<PrefixQuotas>,
     file: RulesFile,
     clock: Arc<dyn Clock>,
+    barriers: BarrierProposer,
     /// When each is next due.
     reload_at: Instant,
-    sample_at: Instant,
     overflow_count_at: Instant,
 }
 
 impl QuotaKeeper {
-    pub fn new(quotas: Arc<PrefixQuotas>, file: RulesFile, clock: Arc<dyn Clock>) -> QuotaKeeper {
+    pub fn new(quotas: Arc<PrefixQuotas>, file: RulesFile, raft: RaftHandle) -> QuotaKeeper {
+        let (clock, barriers) = (raft.clock().clone(), BarrierProposer::new(raft));
         let now = clock.now();
-        let (reload_at, sample_at) = (now + RELOAD_INTERVAL, now + GROWTH_INTERVAL);
-        QuotaKeeper { quotas, file, clock, reload_at, sample_at, overflow_count_at: now }
+        let reload_at = now + RELOAD_INTERVAL;
+        QuotaKeeper { quotas, file, clock, barriers, reload_at, overflow_count_at: now }
     }
 
     fn poll(&mut self, life: &mut Life<'_, Self>) {
@@ -58,11 +62,9 @@ impl QuotaKeeper {
         if is_due {
             self.count();
         }
-        if now >= self.sample_at {
-            self.sample_at = now + GROWTH_INTERVAL;
-            let size = self.quotas.store_size();
-            self.quotas.ledger.lock().sample_growth(size);
-        }
+        let size = self.quotas.store_size();
+        self.quotas.ledger.lock().observe(size);
+        self.barriers.poll(&self.quotas, self.clock.now());
         life.later(POLL_INTERVAL, Self::poll);
     }
 
@@ -88,6 +90,7 @@ impl Restartable for QuotaKeeper {
     }
 
     fn started(&mut self, life: &mut Life<'_, Self>) {
+        self.file.log_warnings();
         self.count();
         self.poll(life);
     }

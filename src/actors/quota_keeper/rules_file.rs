@@ -45,12 +45,20 @@ impl RulesFile {
             Ok(rules) => {
                 tracing::info!(%path, rules = rules.count(), "reloaded the prefix quotas");
                 self.rules = rules;
+                self.log_warnings();
             }
             Err(error) => {
                 tracing::warn!(%path, error, "invalid prefix quotas: the old rules stay");
             }
         }
         true
+    }
+
+    /// Logs the rules that probably match other keys than were meant.
+    pub(super) fn log_warnings(&self) {
+        for warning in self.rules.warnings() {
+            tracing::warn!(warning, "a rule of --prefix-quota-file may limit nothing");
+        }
     }
 }
 

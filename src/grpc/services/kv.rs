@@ -1,6 +1,7 @@
 //! The KV service. Each handler validates, authenticates, is admitted, executes and responds.
 //! The order of the checks, with the quota first for a write, is that of etcd's errors.
 
+use super::prefix_quota::{WriteRequest, hold_until_applied};
 use super::{RpcResult, RpcStream, unexpected};
 use crate::actors::handle::auth::{Credentials, Identity};
 use crate::grpc::activity::current_call;
@@ -18,6 +19,7 @@ use rusd_mvcc::{Listed, RangeDelivery, ReadCost, Reader};
 use rusd_pb::etcdserverpb as rpc;
 use rusd_state::apply::{self, Reply, describe, estimate};
 use rusd_transport::app::PeerInfo;
+use std::pin::pin;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
@@ -135,7 +137,7 @@ impl Service {
     ) -> RpcResult<rpc::PutResponse> {
         record_key("put", &request.key, b"");
         let bytes = apply::put_cost(&request);
-        self.0.check_quota(bytes).await?;
+        self.check_space(WriteRequest::Put(&request), bytes).await?;
         validate::put(&request)?;
         let identity = self.0.identify(&client.credentials).await?;
         if self.0.is_full() {
@@ -143,12 +145,12 @@ impl Service {
         }
 
         let flow = client.flow(&identity, &request.key);
-        let _reserved = self.reserve_put((client, &flow), &request).await?;
+        let reserved = self.reserve((client, &flow), WriteRequest::Put(&request)).await?;
         let previous = estimate::put(&self.0.reads.reader, &request, u64::MAX).unwrap_or_default();
         let permit = self.0.admission().admit_write(flow, bytes, previous).await?;
 
         let entry = rpc::InternalRaftRequest { put: Some(request), ..Default::default() };
-        let reply = self.0.propose_by(identity, entry).await?;
+        let reply = hold_until_applied(reserved, pin!(self.0.propose_by(identity, entry))).await?;
         let Reply::Put(mut response) = reply else { return Err(unexpected(&reply)) };
 
         self.0.fill(&mut response.header);
@@ -286,7 +288,7 @@ impl Service {
         let first = first_range(&request);
         current_call::record(|record| record.set_txn(&request, first, !is_readonly));
         let bytes = apply::txn_cost(&request);
-        self.0.check_quota(bytes).await?;
+        self.check_space(WriteRequest::Txn(&request), bytes).await?;
         validate::txn(&request, self.0.options.max_txn_ops)?;
         let (mut response, permit) = match is_readonly {
             true => self.read_txn(client, request).await?,
@@ -342,7 +344,7 @@ impl Service {
         let identity = self.0.permit_txn(&client.credentials, &entry).await?;
 
         let flow = client.flow(&identity, first_range(request).unwrap_or_default().0);
-        let _reserved = self.reserve_txn((client, &flow), request).await?;
+        let reserved = self.reserve((client, &flow), WriteRequest::Txn(request)).await?;
         // The precheck evaluates the compares as a read-only transaction does.
         let reads_at_revision = apply::reads_at_revision(request);
         let cost = if reads_at_revision { estimate::read_txn } else { estimate::write_txn };
@@ -359,7 +361,7 @@ impl Service {
         if reads_at_revision && !release::minor().checks_txn_ranges_everywhere {
             Box::pin(self.precheck_txn(&client.credentials, request)).await?;
         }
-        let reply = self.0.propose_by(identity, *entry).await?;
+        let reply = hold_until_applied(reserved, pin!(self.0.propose_by(identity, *entry))).await?;
         let Reply::Txn(response) = reply else { return Err(unexpected(&reply)) };
         Ok((response, permit))
     }
@@ -416,7 +418,7 @@ impl Service {
         if kinds.max() == Some(rpc::AlarmType::Nospace) { Err(Error::NoSpace) } else { Ok(()) }
     }
 
-    async fn estimate<T: Clone + Send + Sync + 'static>(
+    pub(super) async fn estimate<T: Clone + Send + Sync + 'static>(
         &self,
         flow: &Flow,
         request: &T,

@@ -47,7 +47,7 @@ async fn get(member: &Member, token: &str, key: &str) -> Result<i64, Status> {
     Ok(member.kv().range(with_token(token, range)).await?.into_inner().count)
 }
 
-async fn give(member: &Member, token: &str, role: &str, perm_type: i32, key: &str) {
+pub(super) async fn give(member: &Member, token: &str, role: &str, perm_type: i32, key: &str) {
     let end = format!("{key}\u{7f}");
     let perm = Permission { perm_type, key: key.to_owned().into(), range_end: end.into() };
     let grant = rpc::AuthRoleGrantPermissionRequest { name: role.into(), perm: Some(perm) };

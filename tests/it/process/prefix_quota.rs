@@ -1,15 +1,23 @@
 //! Quotas per prefix, as clients and operators see them.
 
-use super::auth::{QUICK, enable, log_in, with_token};
+use super::auth::{QUICK, enable, give, log_in, with_token};
 use super::command::rusd;
-use super::daemon::{Member, members, roles, single, single_with, start};
+use super::daemon::{Member, joiner, members, roles, single, single_with, start};
+use super::membership::try_add;
 use futures_util::future::join_all;
 use rpc::alarm_request::AlarmAction;
 use rpc::request_op::Request as Op;
+use rusd::pb::authpb::permission::Type as Access;
 use rusd::pb::etcdserverpb as rpc;
 use rusd_testkit::TestRng;
+use rustix::process::Signal;
 use serde_json::Value;
+use std::time::Duration;
 use tonic::{Code, Status};
+
+const AUTOMATIC: [&str; 2] = ["--prefix-quota-auto", QUOTA];
+const QUOTA: &str = "--quota-backend-bytes=4000000";
+const PERCENT: usize = 40_000;
 
 struct RulesFile(tempfile::TempDir);
 
@@ -72,6 +80,34 @@ async fn create(member: &Member, key: &'static str) -> Result<bool, Status> {
     let success = vec![rpc::RequestOp { request: Some(Op::RequestPut(put)) }];
     let txn = rpc::TxnRequest { compare: vec![compare], success, failure: Vec::new() };
     Ok(member.kv().txn(txn).await?.into_inner().succeeded)
+}
+
+fn put_op(key: String, bytes: usize) -> rpc::RequestOp {
+    let put = rpc::PutRequest { key: key.into(), value: vec![1; bytes].into(), ..<_>::default() };
+    rpc::RequestOp { request: Some(Op::RequestPut(put)) }
+}
+
+fn delete_op(key: &'static str) -> rpc::RequestOp {
+    let delete = rpc::DeleteRangeRequest { key: key.into(), ..Default::default() };
+    rpc::RequestOp { request: Some(Op::RequestDeleteRange(delete)) }
+}
+
+/// A transaction without compares, which takes `success`.
+async fn txn(
+    member: &Member,
+    success: Vec<rpc::RequestOp>,
+    failure: Vec<rpc::RequestOp>,
+) -> Result<(), Status> {
+    member.kv().txn(rpc::TxnRequest { compare: Vec::new(), success, failure }).await.map(drop)
+}
+
+/// Creates keys that take this many percent of [`QUOTA`], or fewer if one is refused.
+async fn fill(member: &Member, prefix: &str, percent: usize) -> Result<(), Status> {
+    let revision = member.status().await.header.unwrap().revision;
+    for number in 0..percent * PERCENT / 20_480 {
+        member.put_bytes(format!("{prefix}{revision}-{number}"), 20_000).await?;
+    }
+    Ok(())
 }
 
 #[tokio::test]
@@ -153,7 +189,8 @@ async fn check_reports_members_whose_rules_differ() {
 
 #[tokio::test]
 async fn a_refusal_tells_nothing_to_a_user_without_permission() {
-    let file = RulesFile::new("- {prefix: a, keys: 0}\n- {prefix: z, keys: 0}");
+    let file =
+        RulesFile::new("- {prefix: a, keys: 0}\n- {prefix: y/, keys: 0}\n- {prefix: z, keys: 0}");
     let member = single_with(&[QUICK, &[&file.flag()]].concat(), "").await;
     enable(&member).await;
     let token = log_in(&member, "u").await.unwrap();
@@ -163,6 +200,160 @@ async fn a_refusal_tells_nothing_to_a_user_without_permission() {
     };
     assert_refused(put("a/1").await, "a");
     assert_eq!(put("z/1").await.unwrap_err().code(), Code::PermissionDenied);
+
+    let root = log_in(&member, "root").await.unwrap();
+    for (access, key, shows_usage) in
+        [(Access::Write, "y/", false), (Access::Read, "y/1", false), (Access::Read, "y", true)]
+    {
+        give(&member, &root, "r", access as i32, key).await;
+        let request = rpc::PutRequest { key: "y/1".into(), ..Default::default() };
+        let token = log_in(&member, "u").await.unwrap();
+        let status = member.kv().put(with_token(&token, request)).await.unwrap_err();
+        assert_eq!(status.message().contains("has 0 keys"), shows_usage, "{status}");
+        assert_refused::<()>(Err(status), "y/");
+    }
+}
+
+#[tokio::test]
+async fn a_transaction_counts_with_the_puts_and_deletions_of_the_branch_that_it_takes() {
+    let file = RulesFile::new("- {prefix: /q/, keys: 1}\n- {prefix: /w/, keys: 1, action: warn}");
+    let member = single_with(&[&file.flag()], "").await;
+    let put = |key: &str| put_op(key.to_owned(), 1);
+    txn(&member, vec![put("/q/1"), put("/w/1")], Vec::new()).await.unwrap();
+    txn(&member, vec![delete_op("/q/1"), put("/q/2")], Vec::new()).await.unwrap();
+    assert_refused(txn(&member, vec![put("/q/3")], vec![delete_op("/q/2")]).await, "/q/");
+    assert_refused(txn(&member, vec![delete_op("/q/1"), put("/q/3")], Vec::new()).await, "/q/");
+
+    txn(&member, Vec::new(), vec![put("/w/untaken")]).await.unwrap();
+    txn(&member, vec![delete_op("/w/1"), put("/w/2")], Vec::new()).await.unwrap();
+    let no_lease = rpc::PutRequest { key: "/w/fails".into(), lease: 7, ..Default::default() };
+    member.kv().put(no_lease).await.unwrap_err();
+    txn(&member, vec![put("/w/3")], Vec::new()).await.unwrap();
+    assert_eq!(member.metric(&series("warnings_total", "rule", "/w/")).await.unwrap(), "1");
+}
+
+#[tokio::test]
+async fn a_rule_that_matches_nothing_is_logged_and_shown() {
+    let file = RulesFile::new("- {prefix: /jobs/*, keys: 1}");
+    let member = single_with(&[&file.flag()], "").await;
+    member.logged("is no pattern").await;
+    let top = ["top", "--once", "--interval=100ms", "--view=quotas", &endpoints(&member)];
+    rusd(top, &[]).expect(0, "no key begins with /jobs/*").expect(0, "\n/jobs/* ");
+    file.write("- {prefix: “/jobs/”, keys: 1}");
+    member.logged("typographic quotes").await;
+}
+
+#[tokio::test]
+async fn a_write_counts_until_it_is_applied_although_its_client_has_given_up() {
+    let file = RulesFile::new("- {prefix: /a/, bytes: 1M}");
+    let all = start(members(3, &[&file.flag(), "--election-timeout=3000"]), "").await;
+    let [leader, followers @ ..] = roles(&all).await.map(|at| &all[at]);
+    followers.iter().for_each(|member| member.signal(Signal::STOP));
+    for number in 0..20 {
+        let put = leader.put_bytes(format!("/a/{number}"), 200_000);
+        assert!(tokio::time::timeout(Duration::from_millis(50), put).await.is_err());
+    }
+    followers.iter().for_each(|member| member.signal(Signal::CONT));
+    // It waits for the abandoned write, and must not do so for ever.
+    leader.until("a put", async || leader.put("/a/last", "v").await.is_ok()).await;
+    let keys = leader.metric(&series("used_keys", "rule", "/a/")).await.unwrap();
+    assert!(keys.parse::<u64>().unwrap() <= 2, "{keys} keys");
+}
+
+#[tokio::test]
+async fn a_write_that_a_leader_has_lost_holds_up_no_other() {
+    let file = RulesFile::new("- {prefix: /a/, bytes: 1M}");
+    let mut all = start(members(3, &[&file.flag()]), "").await;
+    let [leader, follower, _] = roles(&all).await;
+    all[leader].kill();
+    let follower = &all[follower];
+    let next = async {
+        follower.measures("etcd_server_proposals_pending", "1").await;
+        follower.until("a put", async || follower.put("/a/next", "v").await.is_ok()).await;
+    };
+    let lost = async {
+        // If it came too late for the dead leader, there is nothing to hold up the other.
+        assert!(follower.put_bytes("/a/lost", 200_000).await.is_ok(), "it had to time out first");
+    };
+    tokio::select! {
+        () = next => {}
+        () = lost => {}
+    }
+}
+
+#[tokio::test]
+async fn deleting_small_objects_at_once_raises_no_alarm() {
+    let member = single_with(&AUTOMATIC, "").await;
+    let (root, mut keys) = ("/clusters/prod", 0..);
+    let lease = format!("{root}/leases/kube-node-lease/node-1");
+    member.put_bytes(lease.clone(), 500).await.unwrap();
+    let refusal = loop {
+        let key = |number| put_op(format!("{root}/secrets/default/{number:0100}"), 50);
+        if let Err(status) = txn(&member, keys.by_ref().take(50).map(key).collect(), vec![]).await {
+            break status;
+        }
+    };
+    assert_refused::<()>(Err(refusal), &format!("{root}/secrets/"));
+    delete(&member, format!("{root}/secrets/"), format!("{root}/secrets0")).await;
+    for key in [lease, "compact_rev_key".to_owned(), format!("{root}/pods/default/a")] {
+        member.put_bytes(key, 500).await.unwrap();
+    }
+    assert_eq!(member.alarm(AlarmAction::Get, 0, 0).await, []);
+}
+
+#[tokio::test]
+async fn neither_a_restart_nor_a_catch_up_blames_the_pods() {
+    let mut all = start(members(1, &[QUOTA]), "").await;
+    fill(&all[0], "/registry/pods/a/", 86).await.unwrap();
+    all[0].set("ETCD_PREFIX_QUOTA_AUTO", "true");
+    all[0].restart("").await;
+    let mut new = joiner("m1", &[&all[0]]);
+    new.more("--quota-backend-bytes", "4000000");
+    new.set("ETCD_PREFIX_QUOTA_AUTO", "true");
+    all[0]
+        .until("a new member", async || try_add(&all[0], &new.peer_url, false).await.is_ok())
+        .await;
+    new.run("").await;
+    for member in [&new, &all[0]] {
+        assert_refused(fill(member, "/registry/secrets/a/", 9).await, "/registry/secrets/");
+        member.put_bytes("/registry/pods/a/new", 2000).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_full_store_names_what_fills_it_and_raises_nospace_only_for_leases() {
+    let mut member = single_with(&[QUOTA, "--auto-defrag=false"], "").await;
+    for number in 0..60 {
+        member.put_bytes(format!("/registry/resource{number}/a"), 100).await.unwrap();
+    }
+    fill(&member, "/registry/secrets/a/", 95).await.unwrap();
+    member.set("ETCD_PREFIX_QUOTA_AUTO", "true");
+    member.restart("").await;
+    // The second is so large that etcd would raise the alarm for it, even in an untaken branch.
+    let large = || vec![put_op("/registry/pods/a/b".to_owned(), 10 * PERCENT)];
+    for refused in [
+        member.put_bytes("/registry/pods/a/b", 100).await.map(drop),
+        txn(&member, large(), Vec::new()).await,
+        txn(&member, Vec::new(), large()).await,
+    ] {
+        let text = refused.unwrap_err().message().to_owned();
+        assert!(text.contains("store is full") && text.contains("/registry/secrets/"), "{text}");
+    }
+    assert_eq!(member.alarm(AlarmAction::Get, 0, 0).await, []);
+    let row = &json(&member, &["top", "--interval=100ms", "--view=quotas"])["quotas"][0];
+    assert_eq!((&row["prefix"], &row["percent_used"]), (&"/registry/secrets/".into(), &100.into()));
+    let check = rusd(["check", &endpoints(&member)], &[]).text;
+    assert!(check.contains("prefix /registry/secrets/") && !check.contains("resource"), "{check}");
+
+    let status = loop {
+        if let Err(status) = member.put_bytes("/registry/leases/a/b", 3000).await {
+            break status;
+        }
+    };
+    assert!(status.message().contains("database space exceeded"), "{status}");
+    assert_eq!(member.alarm(AlarmAction::Get, 0, 0).await.len(), 1);
+    let status = member.put_bytes("/registry/pods/a/b", 10 * PERCENT).await.unwrap_err();
+    assert!(status.message().contains("database space exceeded"), "{status}");
 }
 
 #[tokio::test]
@@ -190,7 +381,7 @@ async fn runaway_clients_raise_no_alarm_in_automatic_mode() {
                     let key = format!("{prefix}{id}/{}", number % keys);
                     match all[id % 3].put_bytes(key, bytes).await {
                         Err(status) if status.message().contains("defragmentation") => {
-                            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+                            tokio::time::sleep(Duration::from_millis(100)).await;
                         }
                         Err(status) => return assert_refused::<()>(Err(status), prefix),
                         Ok(_) => {}

@@ -319,9 +319,10 @@ table! {
     admission_wait: HistogramVec = "rusd_admission_wait_seconds", "Time in a pool's queue, of the requests that had to wait.", labels["pool"], buckets(0.0001, 4.0, 9);
     admission_resets: IntCounterVec = "rusd_admission_resets_total", "Responses that were reset: past their deadline, stalled while others waited, or pinning too much storage.", labels["reason"];
     admission_pinned: Gauge = "rusd_admission_pinned_bytes", "Bytes of storage that the oldest list or client snapshot keeps from being reused.";
-    prefix_used_bytes: IntGaugeVec = "rusd_prefix_quota_used_bytes", "Bytes of a prefix, with its old revisions. Only the prefixes nearest to their limits are shown.", labels["mode", "prefix"];
+    prefix_used_bytes: IntGaugeVec = "rusd_prefix_quota_used_bytes", "Bytes of a prefix, with its old revisions. Of many prefixes, only the first by their growth or their limits are shown.", labels["mode", "prefix"];
     prefix_old_bytes: IntGaugeVec = "rusd_prefix_quota_old_bytes", "The part of a prefix's bytes that a compaction can free.", labels["mode", "prefix"];
     prefix_limit_bytes: IntGaugeVec = "rusd_prefix_quota_limit_bytes", "Bytes from which a prefix may create no key.", labels["mode", "prefix"];
+    prefix_growth_bytes: IntGaugeVec = "rusd_prefix_quota_growth_bytes", "By how much a prefix has grown in the automatic mode, in whole percents of the quota.", labels["mode", "prefix"];
     prefix_used_keys: IntGaugeVec = "rusd_prefix_quota_used_keys", "Keys of a prefix.", labels["mode", "prefix"];
     prefix_limit_keys: IntGaugeVec = "rusd_prefix_quota_limit_keys", "Keys that a prefix may have.", labels["mode", "prefix"];
     prefix_refusals: IntCounterVec = "rusd_prefix_quota_refusals_total", "Writes that this member refused for a prefix quota.", labels["mode", "prefix"];

@@ -229,8 +229,11 @@ fn prefix_quotas(members: &[Seen]) -> Vec<Finding> {
             let text = format!("{} has rejected its --prefix-quota-file. {next}", name(seen));
             all.push((Urgency::Soon, text));
         }
-        for ((_, prefix), numbers) in prefix_quota::usage(page) {
-            if prefix_quota::share(&numbers) > Some(PREFIX_QUOTA_SHARE_MAX) {
+        let usage = prefix_quota::usage(page);
+        let suspect = prefix_quota::suspect(&usage);
+        for (name @ (mode, prefix), numbers) in &usage {
+            let counts = mode != prefix_quota::AUTOMATIC || Some(name) == suspect;
+            if counts && prefix_quota::share(numbers) > Some(PREFIX_QUOTA_SHARE_MAX) {
                 let text = format!("the prefix {prefix} is near its quota, or beyond it");
                 all.push((Urgency::Soon, format!("{text}. See: rusd top --view quotas")));
             }
