@@ -124,13 +124,10 @@ async fn queue_candidate(
     value: &Bytes,
     lease: i64,
 ) -> Result<(rpc::ResponseHeader, i64), Status> {
-    let create_or_get = || {
-        let put =
-            rpc::PutRequest { key: key.clone(), value: value.clone(), lease, ..<_>::default() };
-        let own = rpc::RangeRequest { key: key.clone(), ..Default::default() };
-        caller.txn_if_created(key, 0, vec![Op::RequestPut(put)], vec![Op::RequestRange(own)])
-    };
-    let response = caller.through_stalls(create_or_get).await?;
+    let put = rpc::PutRequest { key: key.clone(), value: value.clone(), lease, ..<_>::default() };
+    let own = rpc::RangeRequest { key: key.clone(), ..Default::default() };
+    let (create, get) = (vec![Op::RequestPut(put)], vec![Op::RequestRange(own)]);
+    let response = caller.txn_if_created(key, 0, create, get).await?;
     let header = response.header.unwrap_or_default();
     let Some(own) = row(&response, 0)? else { return Ok((header, header.revision)) };
     let update = || proclaim(caller, key, own.create_revision, value.clone(), lease);

@@ -116,7 +116,8 @@ impl Caller {
 
     /// Runs an idempotent step of a Lock or Campaign, and repeats it once after each stall or
     /// leader change that has failed it. The caller's key is in the queue meanwhile, so the call
-    /// must last for as long as its client waits.
+    /// must last for as long as its client waits. Not for the write of that key: a client that is
+    /// never told of its failure keeps its session, and so a lock that it does not know of.
     pub(super) async fn through_stalls<T, F>(&self, step: impl Fn() -> F) -> Result<T, Status>
     where
         F: Future<Output = Result<T, Status>>,

@@ -38,8 +38,9 @@ impl lockpb::lock_server::Lock for Service {
 }
 
 /// Queues the caller's key, and waits until it is the oldest. If the caller goes away while the key
-/// is being written, it stays, as in etcd: by the time that it could be deleted, a retry may hold
-/// it. Only a lease that this call has granted is known to nobody else.
+/// is being written, or that write times out, the key stays, as in etcd: by the time that it could
+/// be deleted, a retry may hold it. Only a lease that this call has granted is known to nobody
+/// else.
 async fn lock(
     caller: Caller,
     request: lockpb::LockRequest,
@@ -52,7 +53,7 @@ async fn lock(
     let place = tokio::select! {
         biased;
         () = gone.wait(), if request.lease != 0 => return Err(cancelled()),
-        place = caller.through_stalls(|| enter(&caller, &prefix, &key, lease)) => place?,
+        place = enter(&caller, &prefix, &key, lease) => place?,
     };
     if place.first && (request.lease != 0 || !gone.already()) {
         return Ok(lockpb::LockResponse { header: Some(place.header), key });

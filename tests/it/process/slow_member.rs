@@ -14,8 +14,9 @@ use rusd::pb::v3electionpb::CampaignRequest;
 use rustix::process::Signal;
 use std::path::PathBuf;
 use std::time::Duration;
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Request};
+use tonic::{Code, Request, Status};
 
 /// The TTL in seconds of a lease that ends only when it is revoked.
 const LONG: i64 = 600;
@@ -115,6 +116,28 @@ async fn first_snapshot_after_a_stall_has_the_writes_that_the_member_missed() {
     assert!(file.windows(10).any(|bytes| bytes == b"missed-key"));
 }
 
+fn campaign(member: &Member, lease: i64) -> JoinHandle<Result<(), Status>> {
+    let request = CampaignRequest { name: "election".into(), lease, value: "v".into() };
+    let mut election = member.election();
+    tokio::spawn(async move { election.campaign(request).await.map(drop) })
+}
+
+/// The others commit their keys. A client that went on waiting would keep its session, and with it
+/// a lock that nobody uses.
+#[tokio::test]
+async fn lock_and_campaign_time_out_if_their_own_write_hangs() {
+    let all = cluster().await;
+    let [leader, _, slow] = roles(&all).await.map(|at| &all[at]);
+    slow.grant(1, LONG).await;
+    hang(slow);
+    let (locking, candidate) = (lock(slow, 1), campaign(slow, 1));
+    has(leader, "election/", 1).await;
+    let (locked, elected) = tokio::join!(timeout(PATIENCE, locking), timeout(PATIENCE, candidate));
+    for status in [locked.unwrap().unwrap().unwrap_err(), elected.unwrap().unwrap().unwrap_err()] {
+        assert_eq!(status.message(), "etcdserver: request timed out");
+    }
+}
+
 #[tokio::test]
 async fn lock_and_campaign_wait_through_a_long_stall() {
     let all = cluster().await;
@@ -124,14 +147,10 @@ async fn lock_and_campaign_wait_through_a_long_stall() {
     }
     lock(leader, 1).await.unwrap().unwrap();
     let (waiter, cancelled) = (lock(slow, 2), lock(slow, 3));
-    slow.measures("etcd_debugging_mvcc_watcher_total", "2").await;
-    hang(slow);
-    // Its own write is the one that hangs.
-    let request = CampaignRequest { name: "election".into(), lease: 2, value: "v".into() };
-    let mut election = slow.election();
-    let candidate = tokio::spawn(async move { election.campaign(request).await });
-    has(leader, "election/", 1).await;
-    enters(slow, "disk-stalled").await;
+    campaign(leader, 1).await.unwrap().unwrap();
+    let candidate = campaign(slow, 2);
+    slow.measures("etcd_debugging_mvcc_watcher_total", "3").await;
+    stall(slow, leader).await;
 
     cancelled.abort();
     holds(leader, &[1, 2]).await;
@@ -217,7 +236,7 @@ async fn lock_that_is_cancelled_in_a_stall_does_not_delete_the_key_of_its_retry(
 
 #[tokio::test]
 async fn leader_renews_leases_while_its_followers_commit_ahead_of_it() {
-    // It keeps the leadership for the first seven seconds of a write.
+    // It keeps the leadership for the first 13 seconds of a write.
     let all = cluster_with(&["--election-timeout=10000"], "wal-sync", "hang").await;
     let [slow, follower, _] = roles(&all).await.map(|at| &all[at]);
     slow.grant(1, LONG).await;
