@@ -171,6 +171,11 @@ impl rpc::maintenance_server::Maintenance for Service {
             Ok(DowngradeAction::Cancel) => downgrades.cancel_downgrade().await?,
             Err(_) => return Err(Error::UnknownMethod.into()),
         };
+        // Since 3.6 without the patch number (etcd v3.6.17 `v3_server.go` downgradeValidate).
+        let version = match version.rsplit_once('.') {
+            Some((minor, _)) if release::minor().has_online_downgrade => minor.to_owned(),
+            _ => version,
+        };
         Ok(Response::new(rpc::DowngradeResponse { header: self.0.header(), version }))
     }
 }

@@ -1,6 +1,6 @@
 //! A downgrade of the cluster: what is refused, and who may start while it is under way.
 
-use super::daemon::{Member, members, roles, single, start};
+use super::daemon::{Member, members, roles, single, single_with, start};
 use rusd::pb::etcdserverpb as rpc;
 use rusd::pb::etcdserverpb::downgrade_request::DowngradeAction;
 use tonic::{Code, Status};
@@ -41,6 +41,19 @@ async fn a_downgrade_is_the_clusters_and_outlives_a_stop() {
     members[gone].fails(refusal).await;
     assert_eq!(ask(&members[other], Cancel, "").await.unwrap(), "3.5.0");
     assert_eq!(refused(&members[at], Cancel, "").await, none);
+}
+
+#[tokio::test]
+async fn downgrade_responses_have_no_patch_number_since_3_6() {
+    use DowngradeAction::{Cancel, Enable, Validate};
+    for (version, target) in [("3.6", "3.5.0"), ("3.7", "3.6.0")] {
+        let member = single_with(&["--etcd-version", version], "").await;
+        assert_eq!(ask(&member, Validate, target).await.unwrap(), version);
+        assert_eq!(ask(&member, Cancel, "").await.unwrap(), version);
+        // The cluster version may have fallen by the time of the response.
+        let enabled = ask(&member, Enable, target).await.unwrap();
+        assert!([version, &target[..3]].contains(&enabled.as_str()), "{enabled}");
+    }
 }
 
 #[tokio::test]
