@@ -10,6 +10,7 @@
 //! etcd's database file is brought up to date, however long the disk needs.
 
 mod boot;
+mod close_when_gone;
 pub mod default_host;
 mod discovery;
 mod ending;
@@ -111,6 +112,7 @@ enum StopCause {
 }
 
 async fn run_process(config: &Config, extensions: Extensions, stop: &Stop) -> Result<(), String> {
+    let close_when_gone = extensions.close_when_gone;
     let Extensions { self_join, prefix_quota, .. } = extensions;
     let prefix_quota = prefix_quota.as_ref().map(start::PrefixQuotaSetup::read).transpose()?;
     let provider = start::token_provider(config)?;
@@ -132,7 +134,8 @@ async fn run_process(config: &Config, extensions: Extensions, stop: &Stop) -> Re
     let joining = self_join.as_ref().zip(marker.exists().then_some(marker));
     let member =
         start::start(config, connector.clone(), (provider, activity, prefix_quota), booted).await?;
-    let cause = serve_member(config, (&tls, connector), listeners, member, joining, stop).await?;
+    let ports = (listeners, close_when_gone);
+    let cause = serve_member(config, (&tls, connector), ports, member, joining, stop).await?;
     if let Some(self_join) = self_join.filter(|_| cause == StopCause::Removed) {
         self_join.stay_removed(&tls, stop.asked()).await?;
     }
@@ -147,7 +150,7 @@ const SHUTDOWN_GUARD_WAIT_MAX: Duration = Duration::from_millis(500);
 async fn serve_member(
     config: &Config,
     (tls, connector): (&Tls, Connector),
-    listeners: Listeners,
+    (listeners, close_when_gone): (Listeners, bool),
     member: Member,
     joining: Option<(&SelfJoin<'_>, JoiningMarker)>,
     stop: &Stop,
@@ -173,7 +176,9 @@ async fn serve_member(
     };
     let (mut tracer, mut outcome) = (None, Ok(StopCause::Removed));
     if !is_removed {
-        tracer = serve::clients(config, tls, listeners.clients, &member, &pages, stopping)?;
+        let follow = || close_when_gone::follow_lifecycle(core.raft.state().clone());
+        let ports = (listeners.clients, close_when_gone.then(follow));
+        tracer = serve::clients(config, tls, ports, &member, &pages, stopping)?;
         stop.serving();
         let ready = async {
             if let Some((self_join, marker)) = joining {

@@ -22,7 +22,7 @@ use rusd_rafthttp::{disk_notice, log_sample, stores};
 use rusd_transport::app::App;
 use rusd_transport::connection_workers::EdgeThreads;
 use rusd_transport::http1::{Answers, Signal};
-use rusd_transport::listen::{self, Listener, ServeOptions};
+use rusd_transport::listen::{self, Listener, PortGate, ServeOptions};
 use rusd_transport::tls::{self, TlsInfo};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -60,6 +60,8 @@ pub struct ClientPorts {
 #[derive(Clone)]
 pub struct ClientPort {
     pub listener: Arc<Listener>,
+    /// The first of its URLs.
+    pub url: Url,
     pub address: String,
     pub plain: bool,
     pub tls: bool,
@@ -129,7 +131,7 @@ pub fn bind(config: &Config) -> Result<Listeners, String> {
                 continue;
             }
             let (plain, tls) = (!url.is_tls(), url.is_tls());
-            ports.push(ClientPort { listener: one(url)?, address, plain, tls });
+            ports.push(ClientPort { listener: one(url)?, url: url.clone(), address, plain, tls });
         }
         Ok(ports)
     };
@@ -158,8 +160,18 @@ fn spawn(
     app: impl App,
     stop: watch::Receiver<bool>,
 ) {
+    spawn_gated(listener, None, options, app, stop);
+}
+
+fn spawn_gated(
+    listener: Arc<Listener>,
+    gate: Option<PortGate>,
+    options: ServeOptions,
+    app: impl App,
+    stop: watch::Receiver<bool>,
+) {
     tokio::spawn(async move {
-        if let Err(error) = listen::serve_shared(listener, options, app, stopped(stop)).await {
+        if let Err(error) = listen::serve_gated(listener, gate, options, app, stopped(stop)).await {
             crate::actors::rt::fatal(&error.to_string());
         }
     });
@@ -325,11 +337,11 @@ fn tracer(config: &Config) -> Option<Arc<Tracer>> {
 }
 
 /// Serves the client ports, and says so once for each. What makes spans of their calls, if any, is
-/// to be stopped after them.
+/// to be stopped after them. The ports refuse connections while `are_closed` is true.
 pub fn clients(
     config: &Config,
     tls: &Tls,
-    ports: ClientPorts,
+    (ports, are_closed): (ClientPorts, Option<watch::Receiver<bool>>),
     member: &Member,
     pages: &Pages,
     stopping: watch::Receiver<bool>,
@@ -408,15 +420,20 @@ pub fn clients(
         answers: pages.answers.clone(),
         ..ServeOptions::default()
     };
+    let gate = |port: &ClientPort| {
+        let (url, reuse_port) = (port.url.clone(), config.socket_reuse_port);
+        let bind = Box::new(move || listen::bind_with(&url, reuse_port));
+        are_closed.clone().map(|is_closed| PortGate { is_closed, bind })
+    };
     for port in ports.client {
-        let options = serve_options(port.plain, port.tls);
+        let (gate, options) = (gate(&port), serve_options(port.plain, port.tls));
         announce(&port);
-        spawn(port.listener, options, both.clone(), stopping.clone());
+        spawn_gated(port.listener, gate, options, both.clone(), stopping.clone());
     }
     for port in ports.http {
-        let options = serve_options(port.plain, port.tls);
+        let (gate, options) = (gate(&port), serve_options(port.plain, port.tls));
         announce(&port);
-        spawn(port.listener, options, web.clone(), stopping.clone());
+        spawn_gated(port.listener, gate, options, web.clone(), stopping.clone());
     }
     Ok(tracer)
 }

@@ -305,6 +305,14 @@ impl Lifecycle {
         self.is_published || self.join_phase.is_some() || self.faults().next().is_some()
     }
 
+    /// Whether `--close-when-gone` closes the client ports. They stay open for a snapshot that may
+    /// rescue a cluster without a quorum, and for the calls by which members join.
+    pub fn closes_client_ports(self) -> bool {
+        self.availability() == Availability::Gone
+            && self.join_phase.is_none()
+            && !self.rules().snapshot
+    }
+
     /// The state for which readiness probes fail, if any.
     pub fn unready(self) -> Option<State> {
         let joining = self.join_phase.map(|_| State::Starting);
@@ -324,6 +332,27 @@ mod tests {
     fn after(events: &[Event]) -> Lifecycle {
         let serving = [Event::Published, Event::Disk(HasSpace, WithoutMember)];
         serving.iter().chain(events).fold(Lifecycle::default(), |now, event| now.after(*event))
+    }
+
+    #[test]
+    fn client_ports_close_only_while_the_member_is_gone_and_cannot_rescue_the_cluster() {
+        let table: [(&[Event], bool); 10] = [
+            (&[], false),
+            (&[STALLED], false),
+            (&[Event::Disk(Full, WithoutMember)], true),
+            (&[Event::Disk(Full, NeedsMember)], false),
+            (&[Event::Disk(Full, Lost)], false),
+            (&[Event::Disk(Exhausted, OnlyMember)], false),
+            (&[BEHIND], true),
+            (&[BEHIND, Event::Disk(HasSpace, Lost)], false),
+            (&[Event::StoreLost, Event::Disk(HasSpace, Lost)], true),
+            (&[Event::StoreLost, Event::Disk(HasSpace, OnlyMember)], false),
+        ];
+        for (events, closes) in table {
+            assert_eq!(after(events).closes_client_ports(), closes, "{events:?}");
+        }
+        let founder = after(&[]).with_join_phase(Some(JoinPhase::AwaitingVoters));
+        assert!(!founder.after(Event::Disk(Full, WithoutMember)).closes_client_ports());
     }
 
     /// The state, the role in Raft, and everything that holds of the member.

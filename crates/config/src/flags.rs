@@ -455,6 +455,7 @@ pub const FLAGS: &[Flag] = &[
     f(BEYOND, "auto-defrag", Bool, "true", W, "Defragment in the background when more than half of the database file stays free, or when free space brings it near the quota."),
     f(BEYOND, "call-statistics", Bool, "true", W, "Count calls for rusd top. Benchmarks turn this off to measure its cost."),
     f(BEYOND, "client-cert-allowed-cn", Texts, "", W, "Common names of which a client certificate must have one; etcd has only the key for it."),
+    f(BEYOND, "close-when-gone", Bool, "false", W, "Refuse connections on the client ports while the member is out of space, repairing or behind its log, for load balancers that check only the port. The metrics ports stay open."),
     f(BEYOND, "feature-gates", Gates, "", W, "What etcd switches so since 3.6 instead of by experimental flags, as Name=true,Name=false."),
     f(BEYOND, "memory-limit", Memory, "0", W, "Memory for caches, requests and responses together; the keys come on top. Bytes, a size (512Mi, 1.5GB), or a percentage of what the control group or the machine has (0: 50%)."),
     f(BEYOND, "prefix-quota-auto", Bool, "false", W, "As the store nears --quota-backend-bytes, refuse writes to the prefixes that are filling it, so that no NOSPACE alarm stops the others."),

@@ -37,13 +37,16 @@ pub enum ServerCommand {
 pub struct Extensions {
     pub self_join: Option<SelfJoinConfig>,
     pub prefix_quota: Option<PrefixQuotaConfig>,
+    /// `--close-when-gone`.
+    pub close_when_gone: bool,
 }
 
 impl Extensions {
     fn of(values: &Values, config: Config) -> Result<(Config, Extensions), ConfigError> {
         let self_join = SelfJoinConfig::of(values, &config)?;
         let prefix_quota = PrefixQuotaConfig::of(values, &config)?;
-        Ok((config, Extensions { self_join, prefix_quota }))
+        let close_when_gone = values.bool("close-when-gone");
+        Ok((config, Extensions { self_join, prefix_quota, close_when_gone }))
     }
 }
 
@@ -67,7 +70,10 @@ pub fn parse_with_self_join(
     default_host: DefaultHost<'_>,
 ) -> (ServerCommand, Option<SelfJoinConfig>) {
     match parse_with_extensions(args, env, default_host) {
-        (command, Extensions { self_join, prefix_quota: None }) => (command, self_join),
+        (_, Extensions { close_when_gone: true, .. }) => {
+            (exit("this program does not support --close-when-gone\n".to_owned(), 1), None)
+        }
+        (command, Extensions { self_join, prefix_quota: None, .. }) => (command, self_join),
         _ => (exit("this program does not support prefix quotas\n".to_owned(), 1), None),
     }
 }

@@ -1,7 +1,7 @@
 //! A member whose disk is full looks to each protocol like an etcd that has exited.
 
-use super::daemon::{Member, grpc_proxy, roles, single};
-use super::full_disk::exceed_grace_bytes;
+use super::daemon::{Member, free_port, grpc_proxy, members, roles, single};
+use super::full_disk::{exceed_grace_bytes, txn_over_grace_bytes};
 use super::lifecycle::{cluster_with, enters, from_go, health, serializable_txn, switch};
 use super::watch::{read, watch};
 use http_body_util::Full;
@@ -244,4 +244,34 @@ async fn disk_that_is_full_for_a_moment_ends_no_watch() {
     let revision = leader.put("watched/k", "v").await.unwrap();
     read(&mut events, revision, revision).await;
     assert!(!full.log().contains("not serving clients"));
+}
+
+#[tokio::test]
+async fn close_when_gone_refuses_connections_unless_a_rescue_needs_the_member() {
+    let (mut all, metrics_port) = (members(3, &["--close-when-gone"]), free_port());
+    all[2].more("--listen-metrics-urls", &format!("http://127.0.0.1:{metrics_port}"));
+    for member in &mut all {
+        member.start(&format!("disk-room=return(while {})", switch(member).display()));
+    }
+    roles(&all).await;
+    let client_port = all[2].client_port;
+    let is_open = async |port| TcpStream::connect(("127.0.0.1", port)).await.is_ok();
+    let fill = async |all: &[Member]| {
+        std::fs::write(switch(&all[2]), "").unwrap();
+        all[2].measures("rusd_disk_full", "1").await;
+        // The call may be lost with the leadership, after its entry has used up the space.
+        let _ = all[0].kv().txn(txn_over_grace_bytes()).await;
+        all[2].until("closed", async || !is_open(client_port).await).await;
+    };
+    fill(&all).await;
+    assert!(is_open(metrics_port).await);
+
+    std::fs::remove_file(switch(&all[2])).unwrap();
+    all[2].until("taking puts", async || all[2].put("k", "v").await.is_ok()).await;
+
+    fill(&all).await;
+    all[0].kill();
+    all[1].kill();
+    let snapshot = async || all[2].maintenance().snapshot(rpc::SnapshotRequest {}).await.is_ok();
+    all[2].until("giving a snapshot", snapshot).await;
 }

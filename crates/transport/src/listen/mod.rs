@@ -6,6 +6,7 @@ mod chunked_body;
 mod connection_limit;
 mod delayed_ping_ack;
 mod frame;
+mod gate;
 mod handshake;
 mod keepalive;
 mod redirect;
@@ -13,6 +14,7 @@ mod requests;
 mod socket;
 
 pub use bind::{Listener, bind, bind_with};
+pub use gate::PortGate;
 pub use keepalive::keepalive;
 
 use crate::app::{App, PeerInfo, ReceiveWindows};
@@ -25,6 +27,7 @@ use bytes::BytesMut;
 use chunked_body::{PIECE_BYTES, Pieces};
 use connection_limit::Places;
 use delayed_ping_ack::LatePong;
+use gate::Acceptor;
 use handshake::secure;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
@@ -135,6 +138,17 @@ pub async fn serve_shared(
     app: impl App,
     shutdown: impl Future<Output = ()> + Send,
 ) -> io::Result<()> {
+    serve_gated(listener, None, options, app, shutdown).await
+}
+
+/// [`serve_shared`] on a port that `gate` may close, if the listener has no other owner.
+pub async fn serve_gated(
+    listener: Arc<Listener>,
+    gate: Option<PortGate>,
+    options: ServeOptions,
+    app: impl App,
+    shutdown: impl Future<Output = ()> + Send,
+) -> io::Result<()> {
     let (stop, stopping) = watch::channel(false);
     let tls = match &options.tls {
         Some(info) if info.is_empty() => {
@@ -149,6 +163,7 @@ pub async fn serve_shared(
     };
     let places = Places::new(options.max_connections, options.peer);
     let address = listener.local_addr();
+    let mut listener = Acceptor::new(listener, gate);
     let shared = Arc::new(Server { options, tls, app, stopping });
     let mut tasks = JoinSet::new();
     let mut pause = ACCEPT_PAUSE.0;
