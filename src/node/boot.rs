@@ -246,9 +246,10 @@ fn replay(
 }
 
 fn options(config: &Config) -> Options {
-    // Leases live at least one and a half elections, in whole seconds (etcd v3.5.17 `server.go`
-    // NewServer minTTL).
-    let min_ttl = (3 * config.election_timeout_ms).div_ceil(2000);
+    // Leases live at least one and a half election timeouts: rounded down to whole ticks, then up
+    // to whole seconds (etcd v3.5.17 `server.go` NewServer minTTL).
+    let ticks = 3 * config.election_ticks() as u64 / 2;
+    let min_ttl = (ticks * config.heartbeat_interval_ms).div_ceil(1000);
     Options {
         min_ttl: i64::try_from(min_ttl).unwrap_or(i64::MAX),
         quota_bytes: config.quota_backend_bytes,

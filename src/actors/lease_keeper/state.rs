@@ -57,6 +57,7 @@ pub struct LeaseState {
     predecessor_deadline: Option<Instant>,
     /// When revokes were last proposed.
     revoked_at: Instant,
+    revokes_in_flight_max: usize,
     /// When all leases are next checked. In between, only an expiry wave goes on.
     next_look: Instant,
     /// `None` if nobody listens.
@@ -68,12 +69,16 @@ pub struct LeaseState {
 /// The leases that a schedule starts from.
 ///
 /// A restart or a snapshot loses checkpoints that are not persisted, while other members may still
-/// have them and would go by them as leaders. So where checkpoints are made, a lease without one
-/// gets one of its whole TTL. That shortens nothing, and its next renewal clears it everywhere.
+/// have them and would go by them as leaders. So a lease that may have one gets one of its whole
+/// TTL. That shortens nothing, and its next renewal clears it everywhere. No member checkpoints a
+/// lease whose TTL is within the interval (etcd v3.5.17 `lease/lessor.go`
+/// scheduleCheckpointIfNeeded).
 fn stored_leases(leases: &LeaseReader, terms: Terms) -> Vec<Granted> {
     let mut granted = leases.granted();
-    if terms.checkpoint_interval.is_some() {
-        granted.iter_mut().filter(|it| it.remaining == 0).for_each(|it| it.remaining = it.ttl);
+    let Some(interval) = terms.checkpoint_interval else { return granted };
+    let is_long = |lease: &Granted| Duration::from_secs(lease.ttl.unsigned_abs()) > interval;
+    for lease in granted.iter_mut().filter(|lease| lease.remaining == 0 && is_long(lease)) {
+        lease.remaining = lease.ttl;
     }
     granted
 }
@@ -101,6 +106,7 @@ impl LeaseState {
             term: 0,
             predecessor_deadline: None,
             revoked_at: now,
+            revokes_in_flight_max: LEASE_REVOKES_IN_FLIGHT_MAX,
             next_look: now + EXPIRY_INTERVAL,
             expiries: None,
             terms,
@@ -110,6 +116,12 @@ impl LeaseState {
             keeper.promote(term);
         }
         keeper
+    }
+
+    /// Replaces [`LEASE_REVOKES_IN_FLIGHT_MAX`], so that a few leases can reach it.
+    #[cfg(feature = "simulation")]
+    pub fn with_revokes_in_flight_max(self, revokes_in_flight_max: usize) -> LeaseState {
+        LeaseState { revokes_in_flight_max, ..self }
     }
 
     /// Takes over what the state before a panic has proposed, since that may still commit.
@@ -247,9 +259,9 @@ impl LeaseState {
         self.revoked_at = now;
         let allowed = usize::try_from(micros).unwrap_or(usize::MAX);
         let allowed = allowed.saturating_mul(LEASE_REVOKES_PER_SECOND_MAX) / 1_000_000;
-        let room = LEASE_REVOKES_IN_FLIGHT_MAX.saturating_sub(self.schedule.revoking_weight());
-        let leases = &self.leases;
-        let weigh = |id| leases.count_keys(id, LEASE_REVOKES_IN_FLIGHT_MAX);
+        let (leases, limit) = (&self.leases, self.revokes_in_flight_max);
+        let room = limit.saturating_sub(self.schedule.revoking_weight());
+        let weigh = |id| leases.count_keys(id, limit);
         let expired = self.schedule.take_expired(now, room.min(allowed), weigh);
         if expired.is_empty() {
             return;
@@ -386,9 +398,13 @@ mod tests {
         }
 
         fn restarted_keeper(&self) -> LeaseState {
+            self.keeper_with_interval(CHECKPOINT_INTERVAL)
+        }
+
+        fn keeper_with_interval(&self, interval: Duration) -> LeaseState {
             let reader = self.leases.reader();
             let extension = Duration::from_secs(1);
-            let terms = Terms { extension, checkpoint_interval: Some(CHECKPOINT_INTERVAL) };
+            let terms = Terms { extension, checkpoint_interval: Some(interval) };
             LeaseState::new(&reader, terms, Arc::default(), self.node.raft.clone())
         }
 
@@ -466,13 +482,40 @@ mod tests {
     fn first_renewal_after_a_restart_clears_a_checkpoint_that_only_others_may_have() {
         let mut world = World::new();
         world.lead(5);
-        let mut keeper = world.restarted_keeper();
+        assert_eq!(
+            renew(&mut world.restarted_keeper()).try_recv(),
+            Ok(Ok(10)),
+            "too short for one"
+        );
+        assert!(world.node.requests.take().is_none());
+
+        let mut keeper = world.keeper_with_interval(Duration::from_secs(9));
         let mut renewal = renew(&mut keeper);
         assert!(renewal.try_recv().is_err());
         assert!(matches!(world.node.requests.take(), Some(RaftRequest::ProposeAsLeader { .. })));
         keeper.change(NO_CHECKPOINT);
         assert_eq!(renewal.try_recv().unwrap(), Ok(10));
         assert_eq!(renew(&mut keeper).try_recv().unwrap(), Ok(10));
+    }
+
+    #[test]
+    fn lost_revokes_are_repeated_although_they_fill_the_limit() {
+        let mut world = World::new();
+        for id in 0..2 * LEASE_REVOKES_IN_FLIGHT_MAX as i64 {
+            world.leases.grant(LeaseId(100 + id), 10).unwrap();
+        }
+        world.lead(5);
+        let mut keeper = world.keeper();
+        let mut proposed_after = |seconds| {
+            world.pass(seconds);
+            keeper.look();
+            match world.node.requests.take() {
+                Some(RaftRequest::ProposeAsLeader { payloads, .. }) => payloads.len(),
+                _ => 0,
+            }
+        };
+        let limit = LEASE_REVOKES_IN_FLIGHT_MAX;
+        assert_eq!([11, 2, 1, 3].map(&mut proposed_after), [limit, 0, limit, limit]);
     }
 
     #[test]

@@ -1,17 +1,16 @@
 //! The Lease service.
 
-use super::{RpcResult, RpcStream, next_request, unexpected};
-use crate::actors::handle::auth::{Credentials, Identity};
+use super::{RpcResult, RpcStream, keep_alive, unexpected};
+use crate::actors::handle::auth::Identity;
 use crate::grpc::context::GrpcContext;
 use crate::grpc::middleware::credentials;
-use futures_util::stream;
 use rusd_base::error::Error;
 use rusd_base::ids::LeaseId;
 use rusd_pb::etcdserverpb as rpc;
 use rusd_state::apply::{self, Reply};
-use rusd_state::auth::{Access, Caller};
+use rusd_state::auth::Access;
 use std::sync::Arc;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Streaming};
 
 /// Lease over the node.
 pub struct Service(pub Arc<GrpcContext>);
@@ -59,9 +58,7 @@ impl rpc::lease_server::Lease for Service {
         request: Request<Streaming<rpc::LeaseKeepAliveRequest>>,
     ) -> RpcResult<Self::LeaseKeepAliveStream> {
         let (context, credentials) = (self.0.clone(), credentials::of(&request));
-        let requests = request.into_inner();
-        let keep_alive = KeepAliveStream { context, credentials, identity: None, requests };
-        Ok(Response::new(Box::pin(stream::try_unfold(keep_alive, KeepAliveStream::next))))
+        Ok(Response::new(keep_alive::responses(context, credentials, request.into_inner())))
     }
 
     async fn lease_time_to_live(
@@ -122,38 +119,5 @@ impl Service {
             Some((before, auth)) if auth.view.revision() != before => Err(Error::AuthOldRevision),
             _ => Ok(()),
         }
-    }
-}
-
-/// The state of one LeaseKeepAlive call.
-struct KeepAliveStream {
-    context: Arc<GrpcContext>,
-    credentials: Credentials,
-    /// Looked up once: a stream outlives a token, and clients give up when it ends for that.
-    identity: Option<Identity>,
-    requests: Streaming<rpc::LeaseKeepAliveRequest>,
-}
-
-impl KeepAliveStream {
-    /// Renews the lease of the next request; an unknown one has TTL 0.
-    async fn next(mut self) -> Result<Option<(rpc::LeaseKeepAliveResponse, Self)>, Status> {
-        let request = next_request(&mut self.requests, "lease-keepalive").await?;
-        let Some(rpc::LeaseKeepAliveRequest { id }) = request else { return Ok(None) };
-        if self.identity.is_none() {
-            self.identity = self.context.permit_user(&self.credentials).await?;
-        }
-        // Root may renew every lease, other users those whose keys they may all write.
-        if let Some((identity, auth)) = self.identity.as_ref().zip(self.context.enabled_auth()) {
-            let state = auth.view.state();
-            let caller = Caller { name: &identity.name, revision: state.revision() };
-            apply::permit_lease(&state, &auth.leases, &caller, LeaseId(id))?;
-        }
-        // Before the renewal, so that a lease which is gone at this revision is not reported alive.
-        let header = self.context.header();
-        let ttl = match self.context.node.lease_renew(id).await {
-            Err(Error::LeaseNotFound) => 0,
-            result => result?,
-        };
-        Ok(Some((rpc::LeaseKeepAliveResponse { header, id, ttl }, self)))
     }
 }

@@ -4,6 +4,7 @@ pub mod auth;
 pub mod cluster;
 pub mod election;
 pub mod health;
+mod keep_alive;
 pub mod kv;
 pub mod lease;
 mod local_client;

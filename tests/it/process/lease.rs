@@ -1,7 +1,8 @@
 //! Leases across panics, followers, dead leaders and leaders that were asleep.
 
-use super::daemon::{Member, cluster, leader, members, roles, single, start};
+use super::daemon::{Member, cluster, leader, members, roles, single, single_with, start};
 use super::load::{Load, assert_all_there, read};
+use futures_util::future::join_all;
 use rusd::pb::etcdserverpb as rpc;
 use rusd::pb::etcdserverpb::lease_client::LeaseClient;
 use rusd::pb::v3lockpb as lockpb;
@@ -14,6 +15,7 @@ use tonic::transport::Channel;
 
 /// What a promotion adds to every lease: the election timeout.
 const EXTENSION: i64 = 1;
+const RENEWED: &str = "etcd_debugging_lease_renewed_total";
 
 /// Grants a lease with a key on it.
 async fn grant(member: &Member, id: i64, ttl: i64) {
@@ -280,4 +282,59 @@ async fn lease_outlives_what_the_old_leader_can_promise_after_a_fast_failover() 
     all[other].until("expired", async || !is_there(&all[other], 1).await).await;
     let lived = cut_off.elapsed();
     assert!(lived >= Duration::from_secs(2 * ELECTION_TIMEOUT + TTL), "{lived:?}");
+}
+
+#[tokio::test]
+async fn shortest_lease_is_computed_in_whole_ticks_as_in_etcd() {
+    for (heartbeat, election, shortest) in [("1000", "5000", 7), ("500", "2999", 4)] {
+        let flags = ["--heartbeat-interval", heartbeat, "--election-timeout", election];
+        let member = single_with(&flags, "").await;
+        let granted = member.lease().lease_grant(rpc::LeaseGrantRequest { id: 1, ttl: 1 }).await;
+        assert_eq!(granted.unwrap().into_inner().ttl, shortest, "{flags:?}");
+    }
+}
+
+#[tokio::test]
+async fn renewals_after_a_restart_share_their_writes_or_need_none() {
+    const LEASES: i64 = 200;
+    let mut member = single_with(&["--experimental-enable-lease-checkpoint"], "").await;
+    // The checkpoint interval is 300 s.
+    let (short, long) = ((1..=LEASES, 300), (LEASES + 1..=2 * LEASES, 301));
+    for (ids, ttl) in [&short, &long] {
+        join_all(ids.clone().map(|id| member.grant(id, *ttl))).await;
+    }
+    member.restart("wal-sync=sleep(20)").await;
+    let fsyncs = async || -> i64 {
+        let count = member.metric("etcd_disk_wal_fsync_duration_seconds_count").await;
+        count.unwrap().parse().unwrap()
+    };
+    for ((ids, ttl), fsyncs_max) in [(short, 4), (long, LEASES / 4)] {
+        let before = fsyncs().await;
+        let requests = tokio_stream::iter(ids.clone().map(|id| rpc::LeaseKeepAliveRequest { id }));
+        let responses = member.lease().lease_keep_alive(requests).await.unwrap().into_inner();
+        let renewed: Vec<_> =
+            responses.map(Result::unwrap).map(|it| (it.id, it.ttl)).collect().await;
+        assert_eq!(renewed, Vec::from_iter(ids.map(|id| (id, ttl))));
+        let made = fsyncs().await - before;
+        assert!(made <= fsyncs_max, "{made} fsyncs for leases of {ttl} s");
+    }
+}
+
+#[tokio::test]
+async fn client_that_reads_no_renewals_keeps_no_connection_to_the_leader() {
+    let all = cluster(3, "").await;
+    let follower = &all[roles(&all).await[2]];
+    follower.grant(1, 600).await;
+    let endpoint = Channel::from_shared(format!("http://127.0.0.1:{}", follower.client_port));
+    let stalled = endpoint.unwrap().initial_stream_window_size(64).connect().await.unwrap();
+    let requests = tokio_stream::iter(std::iter::repeat(rpc::LeaseKeepAliveRequest { id: 1 }));
+    let _unread = LeaseClient::new(stalled).lease_keep_alive(requests).await.unwrap();
+    let is_stuck = async || {
+        let renewed = async || all[roles(&all).await[0]].metric(RENEWED).await;
+        let before = renewed().await;
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        before == renewed().await
+    };
+    follower.until("done with the stalled stream", is_stuck).await;
+    assert_eq!(renew(follower, 1).await.unwrap(), 600);
 }

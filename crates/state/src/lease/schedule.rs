@@ -372,16 +372,16 @@ impl Schedule {
         self.revoking_weight
     }
 
-    /// Leases whose time is over, the first to end first, with those whose revoke was lost; their
-    /// revokes are on the way from now on. At most as many as weigh `room` together, but one that
-    /// weighs more alone if nothing else is on the way.
+    /// The leases to revoke now. First come those whose revoke seems lost; they still count as in
+    /// flight, and so need no room. Then come expired ones, oldest first: as many as weigh `room`
+    /// together, or one that weighs more if nothing else is in flight.
     pub fn take_expired(
         &mut self,
         now: Instant,
         room: usize,
         weigh: impl Fn(LeaseId) -> usize,
     ) -> Vec<LeaseId> {
-        let mut taken = self.take_lost(now, room);
+        let mut taken = self.take_lost(now);
         let mut left = room;
         while let Some(&(at, id)) = self.ends.first() {
             if at > now || left == 0 {
@@ -418,10 +418,10 @@ impl Schedule {
     }
 
     /// Leases whose revoke was asked for too long ago.
-    fn take_lost(&mut self, now: Instant, count: usize) -> Vec<LeaseId> {
+    fn take_lost(&mut self, now: Instant) -> Vec<LeaseId> {
         let mut taken = Vec::new();
         while let Some(&(since, id)) = self.revoking.first() {
-            if now.saturating_duration_since(since) < RETRY || taken.len() >= count {
+            if now.saturating_duration_since(since) < RETRY {
                 break;
             }
             self.revoking.pop_first();

@@ -222,7 +222,6 @@ impl ScheduleModel {
             .filter(|(since, _)| now - since >= retry)
             .collect();
         lost.sort_unstable();
-        lost.truncate(room);
         let mut ended: Vec<(i64, i64)> = self
             .leases
             .iter()
