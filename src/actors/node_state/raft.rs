@@ -8,7 +8,7 @@ use rusd_pb::raftpb::Entry;
 use rusd_raft::driver::NodeStatus;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Raft's term, leader and commit index, at most one flush old.
 #[derive(Default)]
@@ -18,6 +18,7 @@ pub struct PublishedRaft {
     committed: AtomicU64,
     committed_with_peers: AtomicU64,
     ticked_at: ArcSwap<Option<Instant>>,
+    suspended_at_tick: ArcSwap<Duration>,
     resumed_at: ArcSwap<Option<Instant>>,
     leader_changed_at: ArcSwap<Option<Instant>>,
     leader_changes: AtomicU64,
@@ -42,6 +43,11 @@ impl PublishedRaft {
     /// The time of the last tick.
     pub fn ticked_at(&self) -> Option<Instant> {
         **self.ticked_at.load()
+    }
+
+    /// What `Clock::suspended` was at the last tick.
+    pub(crate) fn suspended_at_tick(&self) -> Duration {
+        **self.suspended_at_tick.load()
     }
 
     /// When RaftActor last resumed after it had missed several ticks.
@@ -91,6 +97,11 @@ impl Publisher<PublishedRaft> {
     pub fn publish_tick(&self, now: Instant) {
         self.raft.ticked_at.store(Arc::new(Some(now)));
         self.raft.unapplied_leases.prune(self.store.applied_index());
+    }
+
+    /// IMPORTANT: after [`Publisher::publish_resumption`], if the machine was suspended.
+    pub(crate) fn publish_suspended(&self, total: Duration) {
+        self.raft.suspended_at_tick.store(Arc::new(total));
     }
 
     /// Reports missed ticks. IMPORTANT: before the tick that ends the pause is published.

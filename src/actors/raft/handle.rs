@@ -258,12 +258,13 @@ impl RaftHandle {
         request_timeout(self.timing.election_timeout)
     }
 
-    /// Whether RaftActor is paused, or was so recently that check-quorum has not run since. Its
-    /// belief that it leads then needs a read index to confirm it.
+    /// Whether RaftActor is paused, or it or its machine was so recently that check-quorum has not
+    /// run since. Its belief that it leads then needs a read index to confirm it.
     pub(crate) fn has_missed_ticks(&self) -> bool {
         let (raft, now) = (&self.state.raft, self.clock.now());
         let RaftTiming { tick_interval, election_timeout } = self.timing;
-        raft.ticked_at().is_none_or(|at| now > at + QUIET_TICKS_MAX * tick_interval)
+        let slept = self.clock.suspended().saturating_sub(raft.suspended_at_tick());
+        raft.ticked_at().is_none_or(|at| now + slept > at + QUIET_TICKS_MAX * tick_interval)
             || raft
                 .resumed_at()
                 .is_some_and(|at| now < at + CHECK_QUORUM_TIMEOUTS * election_timeout)

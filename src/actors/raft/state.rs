@@ -279,10 +279,12 @@ impl<L: LogReader> RaftState<L> {
         if self.raft.status().is_leader && passed > HEARTBEAT_LATE_TICKS * interval {
             self.warn_of_late_heartbeat(passed);
         }
-        let state = &self.links.state;
-        if passed > QUIET_TICKS_MAX * interval {
+        let (state, suspended) = (&self.links.state, self.links.handle.clock().suspended());
+        let slept = suspended.saturating_sub(state.raft.suspended_at_tick());
+        if passed + slept > QUIET_TICKS_MAX * interval {
             state.publish_resumption(now);
         }
+        state.publish_suspended(suspended);
         state.publish_tick(now);
         self.publish_undisputed_term();
         self.raft.follow_lifecycle(state.lifecycle.get(), &state.disk.status().successors);
