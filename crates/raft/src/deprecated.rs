@@ -106,6 +106,14 @@ impl<A: LogReader> Driver<A> {
     }
 
     #[deprecated]
+    pub fn successor(&self) -> Option<MemberId> {
+        let peers = self.raw.raft.prs();
+        let is_other_voter = |id: u64| peers.conf().voters().contains(id) && id != self.member().0;
+        let others = peers.iter().filter(|(id, it)| is_other_voter(**id) && it.recent_active);
+        others.max_by_key(|(id, progress)| (progress.matched, **id)).map(|(id, _)| MemberId(*id))
+    }
+
+    #[deprecated]
     pub fn turn(&mut self, world: &mut impl World) -> Result<Option<ReadyOutput>, String> {
         let mut effects = Vec::new();
         let output = self.process_ready::<(), ()>(&mut effects);

@@ -1,6 +1,7 @@
 //! The raft crate's `RawNode` with etcd's settings, and the corrections that mixed clusters need.
 //! `ready.rs` takes its output.
 
+use crate::hung_write::HungWrite;
 use crate::log::{Log, LogReader, LogStart};
 use crate::persist::PendingWrites;
 use crate::probes::Probes;
@@ -17,11 +18,13 @@ use rusd_pb::raftpb::{
     ConfChange, ConfChangeV2, ConfState, Entry, EntryType, HardState, Message, MessageType,
 };
 
-/// Ticks from when a leader's process is known to have ended to the first campaign: by then the
-/// others know it, too.
+/// Ticks from when a leader is known to have exited, or to be removed, to the first campaign: by
+/// then the others know it, too.
 const FIRST_CAMPAIGN_TICKS: usize = 2;
 /// Ticks between the campaigns of the voters after that.
 const CAMPAIGN_STEP_TICKS: usize = 2;
+/// Election timeouts within which a leader without a quorum steps down.
+const CHECK_QUORUM_TIMEOUTS: usize = 2;
 /// The context of a vote request whose candidate lets leases outlast an early election. etcd sends
 /// none but for a leadership transfer, and ignores this one.
 const EARLY_VOTE_CONTEXT: &[u8] = b"CampaignEarly";
@@ -68,8 +71,11 @@ pub struct Driver<A: LogReader> {
     /// The newest hard state that was handed to the disk.
     pub(super) written_state: HardState,
     acks_commits: bool,
-    /// What [`Driver::report_refusal`] has cut off the election timeout, and has not passed yet.
+    /// What [`Driver::campaign_early`] has cut off the election timeout, and has not passed yet.
     early_ticks: usize,
+    /// Ticks for which a voter that was removed may still believe that it leads.
+    removed_voter_ticks: usize,
+    pub(super) hung_write: HungWrite,
     /// Counts the read indexes that peers have asked this member for as the leader.
     peer_reads: u64,
     probes: Probes,
@@ -109,6 +115,8 @@ impl<A: LogReader> Driver<A> {
             written_state,
             acks_commits: false,
             early_ticks: 0,
+            removed_voter_ticks: 0,
+            hung_write: HungWrite::default(),
             peer_reads: 0,
             probes: Probes::default(),
             leader_commit: 0,
@@ -156,8 +164,16 @@ impl<A: LogReader> Driver<A> {
     /// is on its way to the disk: it would lead at once, and raft takes a leader's log to be there.
     pub fn tick(&mut self) {
         self.early_ticks = self.early_ticks.saturating_sub(1);
-        let leads = self.raw.raft.state == StateRole::Leader;
-        if leads || !self.is_single_voter() || !self.is_saving() {
+        self.removed_voter_ticks = self.removed_voter_ticks.saturating_sub(1);
+        let raft = &self.raw.raft;
+        let waits_for_disk = match raft.state {
+            StateRole::Leader => false,
+            // Its vote requests have not left. With a disk that is slower than the election
+            // timeout, it would otherwise give up every election before it has begun.
+            StateRole::Candidate if raft.term > self.pending.durable_term => true,
+            _ => self.is_single_voter() && self.is_saving(),
+        };
+        if !waits_for_disk {
             self.raw.tick();
         }
     }
@@ -192,12 +208,13 @@ impl<A: LogReader> Driver<A> {
 
     /// Whether this member leads, and every other voter has responded in its term, so that none of
     /// them still believes that it leads. A heartbeat response counts, which needs no disk, but
-    /// only until the next check of the quorum.
+    /// only until the next check of the quorum. A voter that was just removed never responds.
     pub fn is_known_as_leader(&self) -> bool {
         let peers = self.raw.raft.prs();
         // Raft resets both in each term.
         let has_responded = |id| peers.get(id).is_some_and(|it| it.recent_active || it.matched > 0);
         self.raw.raft.state == StateRole::Leader
+            && self.removed_voter_ticks == 0
             && peers.conf().voters().ids().iter().all(|id| id == self.member.0 || has_responded(id))
     }
 
@@ -265,9 +282,7 @@ impl<A: LogReader> Driver<A> {
             && (message.term, message.from) == (status.term, status.leader.0);
         let probed = self.probes.take_response(&message) && !message.reject;
         let probed = probed.then_some(message.from);
-        // The crate's own errors here (an unknown peer's response, a dropped proposal) change
-        // nothing; the sender retries as it would after a lost message.
-        let _ = self.raw.step(message);
+        self.step_minding_hung_writes(message);
         let has_committed = self.raw.raft.raft_log.committed > status.committed;
         if is_empty_append && has_committed && !self.acks_commits {
             self.drop_commit_ack();
@@ -396,14 +411,9 @@ impl<A: LogReader> Driver<A> {
         log.slice(low, high, None, GetEntriesContext::empty(false)).unwrap_or_default()
     }
 
-    /// The voter that a leader's own troubles should make the leader: one that it has heard of
-    /// lately, with the longest log.
-    pub fn successor(&self) -> Option<MemberId> {
-        let others = self.raw.raft.prs().iter().filter(|(id, progress)| {
-            let is_voter = self.raw.raft.prs().conf().voters().contains(**id);
-            is_voter && **id != self.member.0 && progress.recent_active
-        });
-        others.max_by_key(|(id, progress)| (progress.matched, **id)).map(|(id, _)| MemberId(*id))
+    /// Whether this member leads, and `peer` has responded since the last check of the quorum.
+    pub(super) fn is_active(&self, peer: MemberId) -> bool {
+        self.raw.raft.prs().get(peer.0).is_some_and(|progress| progress.recent_active)
     }
 
     /// Whether a proposal would not be dropped: there is a leader, and it is not handing over.
@@ -442,16 +452,21 @@ impl<A: LogReader> Driver<A> {
     /// its pre-vote for its sake. The voters then campaign one after another, so that votes are not
     /// split. That a leader is thought gone which is not costs an election at most.
     pub fn report_refusal(&mut self, id: MemberId) {
-        let (member, raft) = (self.member, &mut self.raw.raft);
-        let (waited, timeout) = (raft.election_elapsed, raft.election_timeout());
+        let raft = &self.raw.raft;
         let follows = raft.state == StateRole::Follower && raft.leader_id == id.0;
-        if !follows || !raft.pre_vote || !(1..timeout).contains(&waited) {
-            return;
+        if follows && raft.pre_vote && (1..raft.election_timeout()).contains(&raft.election_elapsed)
+        {
+            self.campaign_early();
         }
-        let voters = raft.prs().conf().voters().ids();
-        let before = voters.iter().filter(|&voter| voter < member.0 && voter != id.0).count();
-        let pause = FIRST_CAMPAIGN_TICKS + CAMPAIGN_STEP_TICKS * before;
-        self.early_ticks = timeout - waited;
+    }
+
+    /// Shortens this follower's wait for its leader, to a few ticks that differ for each voter.
+    fn campaign_early(&mut self) {
+        let (member, raft) = (self.member, &mut self.raw.raft);
+        let (voters, timeout) = (raft.prs().conf().voters().ids(), raft.election_timeout());
+        let before = voters.iter().filter(|&voter| voter < member.0 && voter != raft.leader_id);
+        let pause = FIRST_CAMPAIGN_TICKS + CAMPAIGN_STEP_TICKS * before.count();
+        self.early_ticks = timeout.saturating_sub(raft.election_elapsed);
         raft.election_elapsed = timeout;
         raft.set_randomized_election_timeout((timeout + pause).min(2 * timeout - 1));
     }
@@ -459,11 +474,20 @@ impl<A: LogReader> Driver<A> {
     /// Applies a committed conf change; node 0 for one that membership rejected. Must precede
     /// [`Driver::applied`] of its index.
     pub fn apply_conf_change(&mut self, change: &Change) -> Result<ConfState, raft::Error> {
+        let voters_before = Vec::from_iter(self.raw.raft.prs().conf().voters().ids().iter());
         let state = match change {
             Change::V1(change) => self.raw.apply_conf_change(change)?,
             Change::V2(change) => self.raw.apply_conf_change(change)?,
         };
         self.raw.mut_store().set_conf_state(state.clone());
+        for removed in voters_before.into_iter().filter(|id| !state.voters.contains(id)) {
+            self.removed_voter_ticks = CHECK_QUORUM_TIMEOUTS * self.election_ticks();
+            if removed == self.raw.raft.leader_id && removed != self.member.0 {
+                // DEVIATION: etcd waits for its election timeout, and forwards to nobody meanwhile.
+                self.campaign_early();
+                self.raw.raft.leader_id = raft::INVALID_ID;
+            }
+        }
         if self.is_removed_leader() && self.is_saving() {
             // Once they are saved the crate would look for this member's own progress.
             self.step_down();
@@ -501,6 +525,7 @@ impl<A: LogReader> Driver<A> {
 
     /// Adapts a message of the raft crate before it is sent.
     pub(super) fn prepare_message(&mut self, message: &mut Message) {
+        self.mark_hung_write(message);
         if is_plain_vote_request(message) {
             message.context = Bytes::from_static(EARLY_VOTE_CONTEXT);
         } else if message.get_msg_type() == MessageType::MsgReadIndexResp {

@@ -7,6 +7,8 @@ mod apply_backlog;
 mod batching;
 mod changes;
 mod forwarded;
+#[cfg(feature = "testing")]
+mod in_flight;
 mod log_loss;
 mod role;
 mod stalls;
@@ -32,6 +34,8 @@ use rusd_pb::raftpb::{Entry, EntryType, Message, MessageType};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+#[cfg(feature = "testing")]
+pub use in_flight::InFlightLimits;
 pub use log_loss::Acknowledged;
 
 /// An idle member persists its newest commit index within this time.
@@ -61,6 +65,8 @@ pub struct RaftNode<A: LogReader, W, R> {
     /// As of the last [`RaftEffect::PublishStatus`].
     status: NodeStatus,
     proposals: VecDeque<Proposal<W>>,
+    /// The limit on queued proposals, and that on waiting readers.
+    requests_max: usize,
     batching: ProposalBatching,
     changes: Changes<W>,
     forwarded: Forwarded,
@@ -73,15 +79,13 @@ pub struct RaftNode<A: LogReader, W, R> {
     snapshot_messages: Vec<Message>,
     snapshot_transfers: Sending,
     last_write: Instant,
-    /// In which term, and when, this member last gave up leading because of its disk.
-    last_transfer: Option<(u64, Instant)>,
     election_timeout: Duration,
     /// As last set from outside. [`RaftNode::role`] adds what the node itself knows.
     pub(crate) lifecycle: Lifecycle,
     departure: Departure,
-    /// Leadership transfers that were begun because the role forbids leading.
+    /// Leadership transfers that were begun because this member cannot lead.
     transfers: usize,
-    /// Since when the others have been ahead of this member's disk, without a break.
+    /// Since when another voter has been ahead of this member's disk, without a break.
     lagging_since: Option<Instant>,
     is_stalled: bool,
     log_loss: Option<LogLoss>,
@@ -96,6 +100,7 @@ impl<A: LogReader, W, R> RaftNode<A, W, R> {
             is_cancelled,
             status: NodeStatus::default(),
             proposals: VecDeque::new(),
+            requests_max: limits::PROPOSALS_PENDING_MAX,
             batching: ProposalBatching::default(),
             changes: Changes::default(),
             forwarded: Forwarded::default(),
@@ -105,7 +110,6 @@ impl<A: LogReader, W, R> RaftNode<A, W, R> {
             snapshot_messages: Vec::new(),
             snapshot_transfers: Sending::default(),
             last_write: now,
-            last_transfer: None,
             election_timeout: ELECTION_TIMEOUT_DEFAULT,
             lifecycle: Lifecycle::default(),
             departure: Departure::None,
@@ -142,7 +146,7 @@ impl<A: LogReader, W, R> RaftNode<A, W, R> {
         // Entries that wait for a slow disk are no backlog of the store.
         if self.status.committed.min(self.driver.persisted_index())
             > applied + limits::APPLY_GAP_MAX
-            || self.proposals.len() >= limits::PROPOSALS_PENDING_MAX
+            || self.proposals.len() >= self.requests_max
         {
             return Err(proposal);
         }
@@ -152,7 +156,7 @@ impl<A: LogReader, W, R> RaftNode<A, W, R> {
 
     /// Queues a request for a read index. Returns it if the queue is full.
     pub fn read_index(&mut self, reader: R) -> Result<(), R> {
-        if self.reads.waiting() >= limits::PROPOSALS_PENDING_MAX {
+        if self.reads.waiting() >= self.requests_max {
             return Err(reader);
         }
         self.reads.push(reader);
@@ -206,11 +210,12 @@ impl<A: LogReader, W, R> RaftNode<A, W, R> {
         busy_since: Option<Instant>,
     ) -> Result<Vec<RaftEffect<W, R>>, String> {
         self.tick_log_loss()?;
+        // Before Raft gives up a transfer, so that waiting proposals get in before the next one.
+        self.check_stall(now, now.saturating_duration_since(busy_since.unwrap_or(now)));
         self.advance(1);
         self.forwarded.tick(self.driver.election_ticks());
         let mut effects =
             Vec::from_iter(self.reads.retry(now).then_some(RaftEffect::CountSlowRead));
-        self.check_stall(now, now.saturating_duration_since(busy_since.unwrap_or(now)));
         if now.saturating_duration_since(self.last_write) >= COMMIT_WRITE_DELAY
             && let Some(append) = self.driver.persist_new_commit()
         {
@@ -220,9 +225,12 @@ impl<A: LogReader, W, R> RaftNode<A, W, R> {
         Ok(effects)
     }
 
-    /// Drops the waiters of cancelled calls, which would pile up while nothing commits.
+    /// Drops cancelled calls, which would pile up while nothing commits, and fill the queues.
     pub fn sweep(&mut self) {
-        self.proposed_waiters.retain(|(_, waiter)| !(self.is_cancelled.proposer)(waiter));
+        let Cancellation { proposer: is_cancelled, reader } = self.is_cancelled;
+        self.proposals.retain(|proposal| !proposal.waiter.as_ref().is_some_and(is_cancelled));
+        self.proposed_waiters.retain(|(_, waiter)| !is_cancelled(waiter));
+        self.reads.forget(reader);
         self.forget_abandoned_changes();
     }
 
@@ -231,8 +239,7 @@ impl<A: LogReader, W, R> RaftNode<A, W, R> {
         let mut effects = Vec::from_iter(self.driver.on_persisted(number));
         self.hold_snapshot_messages(&mut effects);
         self.batching.record_write_end();
-        // Before the next tick: a member that is elected until then would transfer its leadership.
-        self.is_stalled = false;
+        self.end_stall();
         effects
     }
 
@@ -387,5 +394,7 @@ impl<A: LogReader, W, R> RaftNode<A, W, R> {
     }
 }
 
+#[cfg(test)]
+mod hung_write_tests;
 #[cfg(test)]
 pub(crate) mod tests;

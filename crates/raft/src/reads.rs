@@ -64,6 +64,12 @@ impl<W> Reads<W> {
         self.next.len() + self.rounds.iter().map(|round| round.waiters.len()).sum::<usize>()
     }
 
+    /// Drops the readers whose calls have ended.
+    pub(crate) fn forget(&mut self, is_gone: impl Fn(&W) -> bool) {
+        self.next.retain(|waiter| !is_gone(waiter));
+        self.rounds.iter_mut().for_each(|round| round.waiters.retain(|it| !is_gone(it)));
+    }
+
     /// Begins a round if one is due: raft must then be asked under `context()`, which is never the
     /// same twice. Call it after each answer, too, since it measures how long that has taken.
     pub fn begin(
@@ -83,7 +89,7 @@ impl<W> Reads<W> {
         }
         self.next.retain(|waiter| !is_gone(waiter));
         if is_retry {
-            self.rounds.iter_mut().for_each(|round| round.waiters.retain(|it| !is_gone(it)));
+            self.forget(is_gone);
             if self.waiting() == 0 {
                 self.rounds.clear();
             }

@@ -8,16 +8,23 @@ use std::time::{Duration, Instant};
 /// (etcd v3.5.17 `server.go` releaseDelayAfterSnapshot).
 const KEPT_AFTER: Duration = Duration::from_secs(30);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Sending {
     count: usize,
+    pub(crate) count_max: usize,
     kept_until: Option<Instant>,
+}
+
+impl Default for Sending {
+    fn default() -> Sending {
+        Sending { count: 0, count_max: SNAPSHOTS_SENDING_MAX, kept_until: None }
+    }
 }
 
 impl Sending {
     /// Counts one more, unless there are too many.
     pub fn begin(&mut self) -> bool {
-        let begins = self.count < SNAPSHOTS_SENDING_MAX;
+        let begins = self.count < self.count_max;
         self.count += usize::from(begins);
         begins
     }

@@ -1,7 +1,7 @@
 //! Members come and go while others write: nothing acknowledged is lost, and all agree on who is
 //! left.
 
-use super::daemon::{Member, cluster, joiner, leader, roles, single, single_with};
+use super::daemon::{Member, cluster, joiner, leader, members, roles, single, single_with, start};
 use super::load::{Load, assert_all_there};
 use rusd::pb::etcdserverpb as rpc;
 use rusd::storage::bbolt::{Db, Direction, Item};
@@ -134,6 +134,18 @@ async fn membership_without_its_leader_goes_on() {
     let acknowledged = load.finish().await;
     assert_all_there(&members[others[1]], &acknowledged).await;
     assert_alike(&[&members[others[0]], &members[others[1]]]).await;
+}
+
+#[tokio::test]
+async fn removal_of_the_leader_costs_no_election_timeout() {
+    let members = start(members(3, &["--election-timeout=5000"]), "").await;
+    let [removed, at, other] = roles(&members).await.map(|at| &members[at]);
+    let id = removed.id().await;
+    once_healthy(async || try_remove(at, id).await).await;
+    let began = Instant::now();
+    at.put("k", "v").await.unwrap();
+    other.put("k", "v").await.unwrap();
+    assert!(began.elapsed() < Duration::from_secs(4), "{:?}", began.elapsed());
 }
 
 /// A dead member is replaced on its address; one that dies in the middle of joining goes on.

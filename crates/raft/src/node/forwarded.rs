@@ -14,11 +14,17 @@ pub(super) const KEPT_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub(super) const KEPT_TIMEOUTS_MAX: usize = 2;
 
 /// Oldest first, each with the tick at which it came.
-#[derive(Default)]
 pub(super) struct Forwarded {
     kept: VecDeque<(usize, Message)>,
     bytes: usize,
+    pub(super) bytes_max: usize,
     ticks: usize,
+}
+
+impl Default for Forwarded {
+    fn default() -> Forwarded {
+        Forwarded { kept: VecDeque::new(), bytes: 0, bytes_max: KEPT_BYTES_MAX, ticks: 0 }
+    }
 }
 
 fn bytes_of(message: &Message) -> usize {
@@ -47,7 +53,7 @@ impl<A: LogReader, W, R> RaftNode<A, W, R> {
         let forwarded = &mut self.forwarded;
         if message.get_msg_type() != MessageType::MsgPropose
             || self.driver.takes_proposals() && !self.driver.holds_back(&message)
-            || forwarded.bytes + bytes_of(&message) > KEPT_BYTES_MAX
+            || forwarded.bytes + bytes_of(&message) > forwarded.bytes_max
         {
             return Some(message);
         }

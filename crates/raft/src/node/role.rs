@@ -31,8 +31,12 @@ impl<A: LogReader, W, R> RaftNode<A, W, R> {
             RaftRole::Absent => self.depart(successors),
             _ => Departure::None,
         };
-        if role < RaftRole::Leader {
-            self.transfer_leadership(successors);
+        // With a hung write, `check_stall` knows better who can take over.
+        if role < RaftRole::Leader
+            && !self.driver.hung_write.is_hung
+            && let Some(to) = self.transfer_leadership(successors)
+        {
+            tracing::warn!("transferee-member-id" = %to, "cannot lead: transferring leadership");
         }
     }
 
@@ -76,11 +80,11 @@ impl<A: LogReader, W, R> RaftNode<A, W, R> {
         Departure::Complete
     }
 
-    /// Begins a transfer, unless one is under way. Successors are tried in turn, the one with the
-    /// longest log first, since any of them may be unable to lead as well.
-    fn transfer_leadership(&mut self, successors: &[MemberId]) {
+    /// Begins a transfer, unless one is under way, and returns the transferee. Successors are tried
+    /// in turn, the one with the longest log first, since any of them may be unable to lead too.
+    pub(super) fn transfer_leadership(&mut self, successors: &[MemberId]) -> Option<MemberId> {
         if !self.driver.status().is_leader || !self.driver.takes_proposals() {
-            return;
+            return None;
         }
         let own = self.driver.member();
         let matched = |id: MemberId| Some((self.driver.progress(id).ok()?.0, id));
@@ -89,10 +93,9 @@ impl<A: LogReader, W, R> RaftNode<A, W, R> {
         // One that has not responded in this term may be down.
         ranked.retain(|(matched, _)| *matched > 0);
         ranked.sort_by_key(|&successor| Reverse(successor));
-        let Some(turn) = self.transfers.checked_rem(ranked.len()) else { return };
-        let (_, successor) = ranked[turn];
-        tracing::warn!("transferee-member-id" = %successor, "cannot lead: transferring leadership");
+        let (_, successor) = ranked[self.transfers.checked_rem(ranked.len())?];
         self.transfers += 1;
         self.driver.transfer_leader(successor);
+        Some(successor)
     }
 }

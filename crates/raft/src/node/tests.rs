@@ -127,55 +127,15 @@ fn an_idle_member_writes_its_commit_index_down_soon() {
     assert_eq!(disk.saved.len(), saves + 1, "there is nothing new");
 }
 
-/// Whether the leader of three hands over after its disk has stalled for so long, and those of so
-/// many others have as well. It last did so a while ago. The election timeout is in seconds.
-fn hands_over(stall: Duration, stalled_others: usize, ago: Duration, timeout: u64) -> bool {
-    let mut others = by_hand::led(3);
-    let then = SystemClock.now();
-    let mut node = wrap(others.remove(0), then).with_election_timeout(Duration::from_secs(timeout));
-    node.last_transfer = Some((1, then));
-    let (now, mut disk) = (then + ago, Disk::default());
-    disk.stalls = true;
-    assert!(node.propose(proposal(1), 4).is_ok());
-    run(&mut node, now, &mut disk);
-    for message in std::mem::take(&mut disk.mail) {
-        let (at, mut theirs) = (message.to as usize - 2, Disk::default());
-        theirs.stalls = at < stalled_others;
-        others[at].step(message).unwrap();
-        by_hand::run(&mut others[at], &mut theirs);
-        theirs.mail.into_iter().for_each(|answer| node.step(answer).unwrap());
+#[test]
+fn cancelled_calls_leave_the_queues_while_there_is_no_leader() {
+    let is_cancelled = Cancellation { proposer: |id| *id == 7, reader: |name| *name == 'x' };
+    let mut node: TestNode = RaftNode::new(driver(1, 3), is_cancelled, SystemClock.now());
+    for _ in 0..limits::PROPOSALS_PENDING_MAX {
+        assert!(node.propose(proposal(7), 1).is_ok() && node.read_index('x').is_ok());
     }
-    // The others have committed just now, so no time that the write has taken so far counts.
-    node.check_stall(now, 10 * stall);
-    assert!(node.driver.takes_proposals() && !node.log_health().is_stalled);
-    node.check_stall(now + stall, stall);
-    node.follow_lifecycle(Lifecycle::default(), &EVERYONE);
-    !node.driver.takes_proposals()
-}
-
-#[test]
-fn a_stalled_leader_hands_over_to_quicker_disks_once_a_minute() {
-    let (stall, minute) = (Duration::from_millis(700), stalls::TRANSFER_INTERVAL_MIN);
-    assert!(hands_over(stall, 0, minute, 1));
-    assert!(!hands_over(stall / 2, 0, minute, 1));
-    assert!(!hands_over(stall, 0, minute / 2, 1));
-    assert!(!hands_over(stall, 1, minute, 1), "the quick one would get no vote");
-    assert!(!hands_over(stall, 2, minute, 1));
-}
-
-#[test]
-fn leadership_transfer_follows_the_election_timeout() {
-    let minute = stalls::TRANSFER_INTERVAL_MIN;
-    assert!(!hands_over(Duration::from_millis(3_400), 0, minute, 5));
-    assert!(hands_over(Duration::from_millis(3_500), 0, minute, 5));
-}
-
-#[test]
-fn hung_leader_transfers_leadership_however_recently_it_last_did() {
-    assert!(hands_over(Duration::from_millis(1_300), 0, Duration::ZERO, 1), "no later than etcd");
-    assert!(!hands_over(Duration::from_millis(1_200), 0, Duration::ZERO, 1));
-    assert!(!hands_over(stalls::STALL_MIN, 0, Duration::ZERO, 5));
-    assert!(!hands_over(10 * stalls::STALL_MIN, 2, Duration::ZERO, 1), "all disks hang");
+    node.sweep();
+    assert!(node.propose(proposal(1), 1).is_ok() && node.read_index('r').is_ok());
 }
 
 /// The leader of three hands over to the second, and meanwhile gets so many proposals of so many
