@@ -26,7 +26,7 @@ bugs! {
     /// A retried read index keeps its context, so that old heartbeat answers count (etcd#20418).
     ReadContextReused: twice(1, 1), "stale read, members";
     /// A leader that was deposed still has its expired leases revoked (etcd#15247).
-    RevokesByAnyone: twice(70, 34), "before its time";
+    RevokesByAnyone: twice(257, 200), "before its time";
     /// A start applies entries again that the store already has.
     AppliedTwice: twice(1, 1), "machine, order, leases, watcher, wrong read, the log ends at";
     /// A linearizable read does not wait until its index is applied.
@@ -37,7 +37,7 @@ bugs! {
     MembersNotSecured: from(1, |it| it.churn),
         "election safety, log matching, leader completeness, members";
     /// What a user was permitted counts although users or roles have changed since.
-    PermissionsKept: from(1009, |it| it.users), "permission";
+    PermissionsKept: from(1034, |it| it.users), "permission";
     /// A snapshot for a member has no leases.
     LeasesForgotten: twice(1, 1), "leases, machine";
     /// Entries that follow a leader's snapshot do not wait until that is in place, and are lost.
@@ -58,18 +58,18 @@ bugs! {
     /// heal.
     AppliedOtherwise;
     /// A restart forgets the proof that the log has lost entries.
-    LostEntryForgotten: from(LIFECYCLE_FROM + 314, rolls_back),
+    LostEntryForgotten: from(LIFECYCLE_FROM + 342, rolls_back),
         "leader completeness, log matching, lost write, another history";
     /// WatchHub does not learn of events that did not fit into its feed.
-    SkipNotReported: twice(1, 271), "watcher";
+    SkipNotReported: twice(10, 300), "watcher";
     /// LeaseKeeper does not learn of the leases in a leader's snapshot.
-    LeasesNotRestored: from(414, |it| it.snapshots), "never expires";
+    LeasesNotRestored: from(426, |it| it.snapshots), "never expires";
     /// DiskKeeper does not repeat the notice that its disk is full.
     FullNoticeSentOnce: from(LIFECYCLE_FROM, |it| !it.churn), "full disks";
     /// A full member stays out of Raft although the others have no quorum without it.
-    LackOfQuorumIgnored: from(LIFECYCLE_FROM + 275, rolls_back), "full disks";
+    LackOfQuorumIgnored: from(LIFECYCLE_FROM + 200, |it| it.calm_end && rolls_back(it)), "full disks";
     /// A LeaseKeeper that was restarted renews a lease whose revoke is still on its way.
-    RevokesForgotten: any(SLOW_LEADERS_FROM), "before its time";
+    RevokesForgotten: any(SLOW_LEADERS_FROM + 154), "before its time";
     /// A renewal counts only once the leader has applied all that is committed.
     RenewalWaitsForApply: any(SLOW_LEADERS_FROM), "despite a renewal";
     /// A wiped member whose peers are down starts under its old ID, as without `--self-join`.
@@ -78,11 +78,19 @@ bugs! {
     FounderServesAlone: from(WIPES_FROM + 257, |it| it.starts_empty && !it.spares_quorum),
         "lost write";
     /// A repair goes on waiting for a donor that has refused.
-    FailedFetchIgnored: any(DAMAGE_FROM), "liveness";
+    FailedFetchIgnored: any(DAMAGE_FROM + 33), "liveness";
     /// A repair does not record that the store was outvoted, so a restart serves it again.
     DivergenceNotMarked: any(DAMAGE_FROM), "machine, wrong read, agreement";
     /// A repair takes an outvoted store for a corrupt one, and salvages it.
     DivergedStoreSalvaged: any(DAMAGE_FROM), "machine, wrong read, agreement";
+    /// Revokes that were lost still fill the limit, and so leave no room to repeat them.
+    LostRevokesStayInFlight: from(1, |it| it.lost_proposals && it.tight_limits), "never expires";
+    /// A leader whose write hangs transfers its leadership only if the others have committed that.
+    HungLeaderStays: from(1, |it| it.calm_end), "fail";
+    /// A follower whose write hangs responds to every heartbeat, which keeps a useless leader.
+    HungFollowerResponds: from(1176, |it| it.calm_end && it.founders == 5), "fail";
+    /// A leader does not notice that its machine was suspended.
+    SuspensionNotNoticed: any(1), "after its expiry";
 }
 
 /// The first seed, and the plans that are tried. It is close to where the bug was found before, so

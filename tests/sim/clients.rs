@@ -14,6 +14,8 @@ const KEYS: u64 = 9;
 /// Leases that clients know at a time. A new one never has the id of one that was there: a revoke
 /// that is under way names nothing but the id, in etcd too.
 const LEASES: usize = 6;
+/// The longest TTL of a lease, in seconds.
+pub const LEASE_TTL_MAX: u64 = 4;
 /// Of so many calls of root one changes users or roles.
 const ADMIN_ONE_IN: u64 = 2;
 /// Operations of a client after the faults are over, so that the end comes to rest.
@@ -25,6 +27,8 @@ pub enum Answer {
     /// The member may be read.
     Read,
     Renewed(i64),
+    /// The member has renewed a lease that had expired before the call.
+    RenewedAfterExpiry(i64),
 }
 
 /// An operation under way.
@@ -38,6 +42,8 @@ pub struct Op {
     pub asked: u64,
     /// It changes users or roles.
     by_admin: bool,
+    /// The world has begun it, and no other operation follows.
+    pub is_extra: bool,
 }
 
 /// What has to be done for an operation. There is one at a time.
@@ -80,6 +86,38 @@ impl Clients {
     /// A few more operations of each, and no more.
     pub fn rest(&mut self) {
         self.left = Some((0..CLIENTS).map(|client| (client, LAST_OPERATIONS)).collect());
+        self.answered_at_rest = false;
+    }
+
+    /// No client begins an operation until [`Clients::rest`].
+    pub fn pause(&mut self) {
+        self.left = Some(BTreeMap::new());
+    }
+
+    /// Nobody renews the present leases any more.
+    pub fn abandon_leases(&mut self) {
+        self.leases = [0; LEASES];
+    }
+
+    /// Begins an operation of root that no other follows, and returns its number.
+    pub fn extra_op(&mut self, floor: i64, now: u64) -> u64 {
+        self.numbers += 1;
+        let op =
+            Op { client: 0, key: self.key(), floor, asked: now, by_admin: false, is_extra: true };
+        self.ops.insert(self.numbers, op);
+        self.numbers
+    }
+
+    /// A put or a read, as an [`Clients::extra_op`].
+    pub fn probe(&mut self, is_write: bool, floor: i64, now: u64) -> (u64, Call) {
+        let id = self.extra_op(floor, now);
+        let (key, value) = (self.ops[&id].key.clone().into(), format!("v{id}").into());
+        let request = rpc::InternalRaftRequest {
+            header: Some(rpc::RequestHeader { id, ..Default::default() }),
+            put: Some(rpc::PutRequest { key, value, ..Default::default() }),
+            ..Default::default()
+        };
+        (id, if is_write { Call::Log(request) } else { Call::Read })
     }
 
     fn key(&mut self) -> String {
@@ -110,7 +148,7 @@ impl Clients {
         if let Call::Log(logged) = &mut call {
             logged.header = Some(rpc::RequestHeader { id: number, ..Default::default() });
         }
-        self.ops.insert(number, Op { client, key, floor, asked: now, by_admin });
+        self.ops.insert(number, Op { client, key, floor, asked: now, by_admin, is_extra: false });
         Some((number, call))
     }
 
@@ -138,7 +176,7 @@ impl Clients {
                 if self.leases[place] != 0 {
                     return Call::Renew(self.leases[place]);
                 }
-                let (id, ttl) = (number as i64, 2 + self.chance.below(3) as i64);
+                let (id, ttl) = (number as i64, 2 + self.chance.below(LEASE_TTL_MAX - 1) as i64);
                 self.leases[place] = id;
                 request.lease_grant = Some(rpc::LeaseGrantRequest { id, ttl });
             }

@@ -15,8 +15,13 @@ pub struct Clock {
 impl Clock {
     /// What it shows, in microseconds. It never goes back.
     pub fn at(&self, now: u64) -> u64 {
+        FIRST + now + self.ahead - self.suspended(now)
+    }
+
+    /// For how long it has stood still in all, in microseconds.
+    pub fn suspended(&self, now: u64) -> u64 {
         let (from, until) = self.still;
-        FIRST + now + self.ahead - self.behind - (now.clamp(from, until) - from)
+        self.behind + now.clamp(from, until) - from
     }
 
     /// It stands still for a while, unless it does so already.

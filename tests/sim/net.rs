@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 /// Longest time that a message takes while the network is well, in microseconds.
 const DELAY_MAX: u64 = 3_000;
 /// The same while it is not.
-const DELAY_MAX_SLOW: u64 = 2_500_000;
+pub const DELAY_MAX_SLOW: u64 = 2_500_000;
 
 /// How the network is at the moment.
 #[derive(Debug, Default)]
@@ -63,6 +63,25 @@ impl Net {
             2 => links.filter(|_| chance.one_in(4)).collect(),
             _ => BTreeSet::new(),
         };
+    }
+
+    /// Heals all but the links of `broken` members. Half of the time these keep their cuts, and
+    /// otherwise half of them are cut, in one direction or both.
+    pub fn cut_only_links_of(&mut self, broken: &BTreeSet<u64>, ids: &[u64], chance: &mut TestRng) {
+        let mut cut = std::mem::take(self).cut;
+        cut.retain(|(from, to)| broken.contains(from) || broken.contains(to));
+        if cut.is_empty() || chance.one_in(2) {
+            let pairs = broken.iter().flat_map(|one| ids.iter().map(move |other| (*one, *other)));
+            let links = pairs.filter(|(one, other)| one < other || !broken.contains(other));
+            let cuts = links.flat_map(|(one, other)| match chance.below(8) {
+                0 => vec![(one, other)],
+                1 => vec![(other, one)],
+                2 | 3 => vec![(one, other), (other, one)],
+                _ => Vec::new(),
+            });
+            cut = cuts.collect();
+        }
+        self.cut = cut;
     }
 
     /// Everything is well again.

@@ -46,6 +46,12 @@ pub struct Plan {
     pub starts_empty: bool,
     /// With wipes: none takes a voter that the quorum needs at that moment.
     pub spares_quorum: bool,
+    /// Leaders drop proposals, and alarms are raised.
+    pub lost_proposals: bool,
+    /// The limits on work in flight are small enough to be reached.
+    pub tight_limits: bool,
+    /// Members and links heal some time before the liveness phase, so that it begins with a leader.
+    pub calm_end: bool,
 }
 
 impl Plan {
@@ -70,6 +76,9 @@ impl Plan {
             lease_checkpoints: chance.one_in(3),
             starts_empty: wipes && chance.one_in(2),
             spares_quorum: wipes && !chance.one_in(4),
+            lost_proposals: chance.one_in(3),
+            tight_limits: chance.one_in(3),
+            calm_end: chance.one_in(2),
         }
     }
 }

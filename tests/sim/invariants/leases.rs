@@ -2,7 +2,7 @@
 //! However slow a leader is, it does not expire a lease whose renewal has reached it in time.
 
 use super::Check;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 struct Lease {
     ttl: u64,
@@ -19,6 +19,8 @@ pub struct Leases {
     /// message can grant the ID again. As in etcd, an expiry names only the ID, so that of the
     /// first lease may then revoke the second.
     first_ends: BTreeMap<i64, u64>,
+    /// The IDs whose last lease has expired.
+    expired_ids: BTreeSet<i64>,
     pub expired: usize,
     /// By how much clocks may have jumped ahead while a lease lived.
     pub jumped: u64,
@@ -28,6 +30,7 @@ impl Leases {
     /// The first time that a grant is applied; the TTL in seconds.
     pub fn granted(&mut self, id: i64, ttl: i64, now: u64) {
         let ttl = u64::try_from(ttl).unwrap_or(0) * 1_000_000;
+        self.expired_ids.remove(&id);
         self.leases.insert(id, Lease { ttl, since: now, arrivals: BTreeMap::new() });
     }
 
@@ -68,10 +71,16 @@ impl Leases {
     pub fn revoked(&mut self, id: i64, now: u64, expired: bool) -> Check {
         let Some(lease) = self.leases.remove(&id) else { return Ok(()) };
         self.expired += usize::from(expired);
+        self.expired_ids.extend(expired.then_some(id));
         let end = *self.first_ends.entry(id).or_insert(lease.since + lease.ttl);
         let is_early = expired && now + self.jumped < end;
         ensure!(!is_early, "lease {id} is revoked {} µs before its time", end - now);
         Ok(())
+    }
+
+    /// Whether the lease has expired, by clocks that have not jumped.
+    pub fn has_expired(&self, id: i64) -> bool {
+        self.jumped == 0 && self.expired_ids.contains(&id)
     }
 
     /// Long after the last renewal.

@@ -19,14 +19,15 @@ impl LogWriter {
         }
     }
 
-    /// When something is on disk that comes now, if its write takes so long.
-    pub fn done(&mut self, now: u64, takes: u64) -> u64 {
+    /// When something is on disk that comes now, if its write takes so long, and none ends before
+    /// `hung_until`.
+    pub fn done(&mut self, now: u64, takes: u64, hung_until: u64) -> u64 {
         self.follow(now);
         if now >= self.ends {
-            (self.began, self.ends) = (now, now + takes);
+            (self.began, self.ends) = (now, hung_until.max(now + takes));
             return self.ends;
         }
-        *self.next.get_or_insert(self.ends + takes)
+        *self.next.get_or_insert(hung_until.max(self.ends + takes))
     }
 
     /// When everything is on disk that came before.

@@ -2,6 +2,7 @@
 //! runtime (`tasks.rs`) and the I/O (`ports.rs`, `store.rs`, `repair.rs`) are simulated.
 
 mod access;
+mod leases;
 mod log_writer;
 mod ports;
 mod repair;
@@ -17,8 +18,7 @@ pub use self::tasks::{THREADS, Task, Thread};
 use self::tasks::Runtime;
 use crate::bug::Bug;
 use crate::disk::{Disk, State};
-use prost::Message as _;
-use rusd::simulation::{self as server, RaftIo as _, RaftRequest, ToRaft, WalSynced};
+use rusd::simulation::{self as server, RaftIo as _, ToRaft, WalSynced};
 use rusd_base::backpressure::{StreamBuffer, WatchPool};
 use rusd_base::clock::Clock as _;
 use rusd_base::ids::MemberId;
@@ -26,11 +26,10 @@ use rusd_cluster::lifecycle::State::Starting;
 use rusd_cluster::members::{Members, publish_request};
 use rusd_cluster::space::DiskState;
 use rusd_mvcc::watch::StreamId;
-use rusd_pb::etcdserverpb::InternalRaftRequest;
 use rusd_pb::raftpb::HardState;
 use rusd_raft::{driver::NodeStatus, effect::WalWrite};
 use rusd_testkit::mix;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -55,8 +54,10 @@ pub struct Process {
     leases: server::LeaseState,
     /// As the supervisor does after a panic.
     new_leases: Box<dyn Fn() -> server::LeaseState>,
-    /// With [`Bug::RevokesByAnyone`], the queue that LeaseKeeper has in place of Raft's.
+    /// The queue that LeaseKeeper has in place of Raft's, so that its proposals can be lost.
     lease_requests: server::RequestReceiver,
+    /// With [`Bug::LostRevokesStayInFlight`], each revoke that was proposed: its term and lease.
+    revoking: BTreeSet<(u64, i64)>,
     watches: server::WatchState,
     disks: server::ClusterDisks,
     /// Since when each reachable peer has been so.
@@ -135,6 +136,9 @@ impl Process {
         if wants_flush {
             self.handle.send(ToRaft::Flush);
         }
+        if thread == Some(Thread::LeaseKeeper) && bug != Some(Bug::RevokesByAnyone) {
+            self.pass_on_lease_proposals();
+        }
         if thread == Some(Thread::WatchHub) {
             self.follow_up_watches();
         }
@@ -163,21 +167,6 @@ impl Process {
             _ => {}
         }
         Ok(())
-    }
-
-    fn on_lease_timer(&mut self) {
-        let ticked_at = self.state().raft.ticked_at();
-        let is_raft_paused = ticked_at
-            .is_none_or(|at| self.runtime.now() > at + 2 * self.handle.timing().tick_interval);
-        while !is_raft_paused && let Some(request) = self.lease_requests.take() {
-            // These are of earlier timers. By now another member may lead, and takes them.
-            let RaftRequest::ProposeAsLeader { payloads, .. } = request else { continue };
-            for payload in payloads {
-                let _ = self.handle.submit(InternalRaftRequest::decode(payload).unwrap(), None);
-            }
-        }
-        let delay = self.leases.on_timer().as_micros() as u64 + 1;
-        self.runtime.post_after(delay, Task::LeaseTimer(self.restarts));
     }
 
     fn follow_up_watches(&mut self) {

@@ -27,7 +27,10 @@ pub(super) const CATCHUP_ENTRIES: u64 = 8;
 pub struct Conditions {
     pub now: u64,
     pub save_takes: u64,
+    /// No write ends before this time.
+    pub hung_until: u64,
     pub save_fails: bool,
+    pub drops_proposals: bool,
     /// The WAL's reserve is used up.
     pub is_exhausted: bool,
 }
@@ -68,7 +71,17 @@ impl Ports {
     /// Begins a write, and returns when it will be durable.
     fn write(&mut self) -> Result<u64, String> {
         ensure!(!self.conditions.save_fails, "{SAVE_FAILED}");
-        Ok(self.writer.done(self.now(), self.conditions.save_takes))
+        Ok(self.writer.done(self.now(), self.conditions.save_takes, self.conditions.hung_until))
+    }
+
+    /// When all writes that have begun are durable.
+    pub fn idle_from(&self) -> u64 {
+        self.writer.idle_from()
+    }
+
+    /// The entries in the log, durable or not.
+    pub fn log(&self) -> Vec<Entry> {
+        self.disk.read().tail
     }
 
     fn until_idle(&self) -> u64 {

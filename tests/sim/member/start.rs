@@ -9,6 +9,7 @@ use crate::disk::{Disk, Engine};
 use crate::plan::Plan;
 use rusd::simulation as server;
 use rusd_base::ids::{ClusterId, MemberId};
+use rusd_base::limits::LEASE_REVOKES_IN_FLIGHT_MAX;
 use rusd_cluster::members::{Member, Members};
 use rusd_cluster::state::Cluster;
 use rusd_cluster::v2::Time;
@@ -16,7 +17,7 @@ use rusd_mvcc::backend::BackendError;
 use rusd_pb::raftpb::Entry;
 use rusd_raft::bootstrap::bootstrap;
 use rusd_raft::driver::{Change, Driver, Settings};
-use rusd_raft::node::Acknowledged;
+use rusd_raft::node::{Acknowledged, InFlightLimits};
 use rusd_state::apply::{Machine, Options};
 use rusd_state::repair::Repair;
 use rusd_state::replica::{EntryContent, LossCause, Recovery, ReplicatedState};
@@ -30,6 +31,11 @@ const LEASE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Rows that one step of a compaction scans: few, so that crashes come between.
 const COMPACT_ROWS: usize = 7;
+
+/// Limits that the simulation's light load reaches, for the seeds with [`Plan::tight_limits`].
+const TIGHT_LIMITS: InFlightLimits =
+    InFlightLimits { requests: 8, backlog_bytes: 4_096, forwarded_bytes: 1_024, snapshots: 1 };
+const TIGHT_REVOKES_IN_FLIGHT: usize = 2;
 
 /// What a member's last life has left, besides its log and its rows.
 #[derive(Clone, Copy, Default)]
@@ -56,6 +62,12 @@ pub struct Facts {
     pub bug: Option<Bug>,
 }
 
+impl Facts {
+    pub(super) fn revokes_in_flight_max(&self) -> usize {
+        if self.plan.tight_limits { TIGHT_REVOKES_IN_FLIGHT } else { LEASE_REVOKES_IN_FLIGHT_MAX }
+    }
+}
+
 /// Writes what the disk of each of `count` founders begins with. They publish their names later.
 pub fn found(disk: &Disk, count: u64) {
     let founder =
@@ -71,7 +83,7 @@ impl Process {
         engine: &Arc<Engine>,
         facts: Facts,
         remotes: BTreeSet<u64>,
-        now: Instant,
+        clocks: (Instant, Duration),
     ) -> Result<(Process, Vec<Applied>), String> {
         let (id, snapshot) = (facts.id, disk.snapshot());
         let mut engine = Arc::clone(engine);
@@ -140,7 +152,8 @@ impl Process {
         let publishers = server::Publishers::new(member, ClusterId(1));
         publishers.store.publish_recovered(&state, commit, term);
         publishers.store.publish_outdated(at.0);
-        let mut process = Process::connect(driver, state, publishers, (disk, engine), facts, now);
+        let mut process =
+            Process::connect(driver, state, publishers, (disk, engine), facts, clocks);
         (process.ports.snapped, process.ports.remotes) = (at.0, remotes);
         Ok((process, done))
     }
@@ -152,9 +165,10 @@ impl Process {
         publishers: server::Publishers,
         (disk, engine): (&Disk, Arc<Engine>),
         facts: Facts,
-        now: Instant,
+        clocks: (Instant, Duration),
     ) -> Process {
-        let (runtime, timing) = (Runtime::new(now), server::RaftTiming::DEFAULT);
+        let runtime = Runtime::new(clocks, facts.bug == Some(Bug::SuspensionNotNoticed));
+        let ((now, _), timing) = (clocks, server::RaftTiming::DEFAULT);
         // Far apart for each start, so that no ID is drawn twice.
         let ids =
             server::Ids::new(MemberId(facts.id), Duration::from_secs(facts.incarnation * 999));
@@ -163,7 +177,7 @@ impl Process {
                 (server::RequestQueue::new(), publishers.raft.reader());
             (server::RaftHandle::new(queue, ids.clone(), state, runtime.clone(), timing), requests)
         };
-        let ((raft, requests), (unguarded, lease_requests)) = (new_handle(), new_handle());
+        let ((raft, requests), (proposer, lease_requests)) = (new_handle(), new_handle());
         raft.attach(runtime.mailbox(Task::Raft));
         let store = server::StoreHandle::new(runtime.mailbox(|it| Task::Store(Box::new(it))));
         let keeper = server::LeaseHandle::new(runtime.mailbox(Task::Leases));
@@ -178,10 +192,10 @@ impl Process {
             checkpoint_interval: facts.plan.lease_checkpoints.then_some(LEASE_CHECKPOINT_INTERVAL),
         };
         let (leases, renewals) = (lessor.leases.clone(), lessor.renewals.clone());
-        let proposer =
-            if facts.bug == Some(Bug::RevokesByAnyone) { unguarded } else { raft.clone() };
-        let new_leases =
-            move || server::LeaseState::new(&leases, terms, renewals.clone(), proposer.clone());
+        let new_leases = move || {
+            let state = server::LeaseState::new(&leases, terms, renewals.clone(), proposer.clone());
+            state.with_revokes_in_flight_max(facts.revokes_in_flight_max())
+        };
         let pool = rusd_base::backpressure::WatchPool::new(usize::MAX);
         let watches = server::WatchState::new(state.machine.reader(), store.clone(), pool);
         let (handle, leases, tokens) = (raft.clone(), keeper.clone(), server::Mailbox::new(drop));
@@ -197,6 +211,10 @@ impl Process {
         let repair = Repair::new(MemberId(facts.id), false, marker, None);
         let compaction = server::Compaction::new(COMPACT_ROWS, Duration::ZERO, now);
         let peers = state.cluster.members().iter().map(|member| member.id);
+        let mut raft_state = server::RaftState::new(driver, facts.kept.lost_entry, raft_links);
+        if facts.plan.tight_limits {
+            raft_state.raft.set_limits(TIGHT_LIMITS);
+        }
         Process {
             ports: Ports {
                 conditions: Default::default(),
@@ -219,7 +237,7 @@ impl Process {
             new_leases: Box::new(new_leases),
             watches,
             disks: server::ClusterDisks::new(Arc::new(publishers.disk), now),
-            raft: server::RaftState::new(driver, facts.kept.lost_entry, raft_links),
+            raft: raft_state,
             store: server::StoreState::new(state, store_links, repair, compaction),
             lifecycle: publishers.lifecycle,
             handle: raft,
@@ -231,6 +249,7 @@ impl Process {
             runtime,
             lessor,
             lease_requests,
+            revoking: BTreeSet::new(),
             facts,
         }
     }

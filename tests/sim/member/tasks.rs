@@ -69,19 +69,23 @@ impl Task {
 
 /// A member's clock, and the tasks that the running task posts. Times are in microseconds.
 pub struct Runtime {
-    now: Mutex<Instant>,
+    /// The monotonic time, and for how long the machine has been suspended.
+    clocks: Mutex<(Instant, Duration)>,
+    /// For [`Bug::SuspensionNotNoticed`](crate::bug::Bug::SuspensionNotNoticed).
+    hides_suspension: bool,
     /// How long the running task has waited for the disk.
     pub blocked: AtomicU64,
     posted: Mutex<Vec<(u64, Task)>>,
 }
 
 impl Runtime {
-    pub fn new(now: Instant) -> Arc<Runtime> {
-        Arc::new(Runtime { now: now.into(), blocked: 0.into(), posted: Mutex::default() })
+    pub fn new(clocks: (Instant, Duration), hides_suspension: bool) -> Arc<Runtime> {
+        let (blocked, posted) = Default::default();
+        Arc::new(Runtime { clocks: clocks.into(), hides_suspension, blocked, posted })
     }
 
-    pub fn set_clock(&self, now: Instant) {
-        *self.now.lock().unwrap() = now;
+    pub fn set_clocks(&self, clocks: (Instant, Duration)) {
+        *self.clocks.lock().unwrap() = clocks;
     }
 
     pub fn post(&self, task: Task) {
@@ -105,10 +109,15 @@ impl Runtime {
 
 impl Clock for Runtime {
     fn now(&self) -> Instant {
-        *self.now.lock().unwrap()
+        self.clocks.lock().unwrap().0
     }
 
     fn unix(&self) -> Duration {
         Duration::ZERO
+    }
+
+    fn suspended(&self) -> Duration {
+        let (_, suspended) = *self.clocks.lock().unwrap();
+        if self.hides_suspension { Duration::ZERO } else { suspended }
     }
 }

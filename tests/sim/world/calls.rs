@@ -16,7 +16,7 @@ use rusd_mvcc::Row;
 use rusd_pb::etcdserverpb::{InternalRaftRequest, RangeRequest};
 
 /// How long a client waits for an answer, in microseconds.
-const CALL_TIMEOUT: u64 = 3_000_000;
+pub(super) const CALL_TIMEOUT: u64 = 3_000_000;
 
 /// A call through the server's own handles. It gives `None` if its outcome is unknown.
 pub(super) type Response = LocalBoxFuture<'static, Option<Answer>>;
@@ -36,14 +36,18 @@ async fn read(raft: RaftHandle, bug: Option<Bug>) -> Option<Answer> {
     confirmed.ok().map(|()| Answer::Read)
 }
 
-/// A renewal needs no quorum, so it is sure to count only if its member still led afterwards.
-async fn renew(lessor: Lessor, lease: i64, bug: Option<Bug>) -> Option<Answer> {
+/// A renewal needs no quorum, so it is sure to count only if its member still led afterwards. But
+/// no member may renew a lease that `has_expired` before the call.
+async fn renew(lessor: Lessor, lease: i64, has_expired: bool, bug: Option<Bug>) -> Option<Answer> {
     let leadership = || lessor.raft.state().raft.status();
     let term = leadership().term;
     if bug == Some(Bug::RenewalWaitsForApply) {
         lessor.raft.state().wait_applied(leadership().committed).await.ok()?;
     }
     lessor.renew_here(LeaseId(lease)).await.ok()?;
+    if has_expired {
+        return Some(Answer::RenewedAfterExpiry(lease));
+    }
     lessor.raft.read_index().await.ok()?;
     (leadership().is_leader && leadership().term == term).then_some(Answer::Renewed(lease))
 }
@@ -70,6 +74,11 @@ impl World {
                 self.checks.leases.renewal_arrived(lease, term, self.now);
             }
         }
+        self.send_call(op, client, id, call)
+    }
+
+    /// Makes a client's call at a member that serves.
+    pub(super) fn send_call(&mut self, op: u64, client: u64, id: u64, call: Call) -> Check {
         let process = self.process(id).expect("it serves");
         let raft = process.handle.clone();
         let response = match call {
@@ -81,9 +90,25 @@ impl World {
                 propose(raft, op, request).boxed_local()
             }
             Call::Read => read(raft, self.bug).boxed_local(),
-            Call::Renew(lease) => renew(process.lessor.clone(), lease, self.bug).boxed_local(),
+            Call::Renew(lease) => {
+                let has_expired = self.checks.leases.has_expired(lease);
+                renew(process.lessor.clone(), lease, has_expired, self.bug).boxed_local()
+            }
         };
         self.call(op, id, response)
+    }
+
+    /// The worst moment for a leader whose machine was suspended: before its next tick, a client
+    /// renews a lease that it still has.
+    pub(super) fn renew_at_wake_up(&mut self, id: u64) -> Check {
+        let Some(process) = self.process(id).filter(|_| self.serving().contains(&id)) else {
+            return Ok(());
+        };
+        let Some(lease) = process.lessor.leases.granted().iter().map(|it| it.id.0).min() else {
+            return Ok(());
+        };
+        let op = self.clients.extra_op(0, self.now);
+        self.send_call(op, 0, id, Call::Renew(lease))
     }
 
     pub(super) fn call(&mut self, op: u64, id: u64, response: Response) -> Check {
@@ -109,6 +134,9 @@ impl World {
                 (Some(Answer::Renewed(lease)), Some(op)) => {
                     self.say(|| format!("lease {lease} was renewed by {id} at {}", op.asked));
                     self.checks.leases.renewed(*lease, op.asked);
+                }
+                (Some(Answer::RenewedAfterExpiry(lease)), _) => {
+                    return Err(format!("lease {lease} is renewed by {id} after its expiry"));
                 }
                 _ => {}
             }
@@ -141,13 +169,16 @@ impl World {
 
     pub(super) fn finish(&mut self, op: u64, answer: Option<Answer>) {
         self.calls.remove(&op);
+        self.liveness.iter_mut().for_each(|phase| phase.call_ended(op, answer.as_ref()));
         let Some(op) = self.clients.end(op, answer.is_some()) else { return };
         if let Some(Answer::Applied(Ok(reply))) = &answer
             && let Some(revision) = self.clients.learns(reply)
         {
             self.checks.reads.told(revision);
         }
-        let pause = self.chance.between(500, 60_000);
-        self.after(pause, Event::Client(op.client));
+        if !op.is_extra {
+            let pause = self.chance.between(500, 60_000);
+            self.after(pause, Event::Client(op.client));
+        }
     }
 }

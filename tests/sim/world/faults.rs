@@ -2,6 +2,7 @@
 
 use super::{Event, Node, World};
 use crate::bug::Bug;
+use crate::clients::CLIENTS;
 use crate::invariants::Check;
 use crate::member::{Facts, Kept, Ports, Process, THREADS, Task};
 use rusd_base::ids::MemberId;
@@ -13,7 +14,7 @@ const JUMP_MAX: u64 = 3_000_000;
 /// How long a member whose start was refused stays away at most.
 const REFUSED_MAX: u64 = 5_000_000;
 /// The least and the most that each save of a slow leader takes: on both sides of the limits for a
-/// leadership transfer and for a stall.
+/// hung write and for a stall.
 const SLOW_LEADER_SAVE: (u64, u64) = (300_000, 2_500_000);
 
 impl World {
@@ -73,6 +74,7 @@ impl World {
                 }
                 if kind == 3 {
                     node.clock.stand_still(self.now, pause);
+                    self.after(pause, Event::WakeUp(id));
                 }
                 self.say(|| format!("{id} pauses until {until}"));
             }
@@ -151,7 +153,7 @@ impl World {
 
     pub(super) fn start(&mut self, id: u64) -> Check {
         let node = self.nodes.get(&id).expect("an id of ours");
-        if node.process.is_some() || node.gone {
+        if node.process.is_some() || node.gone || self.now < node.down_until {
             return Ok(());
         }
         if !node.disk.keeps_its_promise() && self.bug != Some(Bug::CutLogTrusted) {
@@ -168,7 +170,7 @@ impl World {
         let Node { incarnation, kept, .. } = *node;
         let facts = Facts { id, seed: *seed, incarnation, plan: *plan, kept, bug: *bug };
         let (process, done) =
-            Process::start(&node.disk, &node.engine, facts, remotes, self.clock(id))?;
+            Process::start(&node.disk, &node.engine, facts, remotes, self.clocks(id))?;
         let (applied, members) = (process.applied(), process.members().conf_state());
         if process.members().is_removed(MemberId(id)) {
             self.post_after(1, id, Task::Exit);
@@ -183,15 +185,21 @@ impl World {
         self.finish_join(id)
     }
 
-    pub(super) fn heal(&mut self) -> Check {
-        self.safe = true;
-        self.say(|| "everything heals".to_owned());
+    pub(super) fn heal_network_and_disks(&mut self) -> Check {
         self.net.heal();
         for id in self.ids() {
-            let node = self.node(id);
-            (node.slow_disk, node.saves_fail_until, node.out_of_space_until) = (false, 0, 0);
-            node.save_delay = 0;
+            self.node(id).heal_disk();
             self.start(id)?;
+        }
+        Ok(())
+    }
+
+    /// Ends all faults, and gives the clients their last operations.
+    pub(super) fn heal(&mut self) -> Check {
+        self.say(|| "everything heals".to_owned());
+        self.heal_network_and_disks()?;
+        if self.liveness.take().is_some() {
+            (0..CLIENTS).for_each(|client| self.after(1 + client, Event::Client(client)));
         }
         self.clients.rest();
         Ok(())

@@ -1,7 +1,7 @@
 //! The members' lifecycles, and the faults that only they handle: disks without free space, and
 //! logs that are rolled back.
 
-use super::{Event, UNSAFE_PHASE, World, tasks};
+use super::{Event, World, tasks};
 use crate::invariants::Check;
 use crate::member::Task;
 use rusd_base::ids::MemberId;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// How long a disk stays without free space at most, in microseconds.
 const OUT_OF_SPACE_MAX: u64 = 8_000_000;
-/// How long some stay so once all else has healed: longer than any pause and notice together.
+/// How long some stay so in the calm phase: longer than any pause and notice together.
 const OUT_OF_SPACE_AT_REST: u64 = 12_000_000;
 /// Part of the error with which a member exits whose log was rolled back.
 pub(super) const LOG_BEHIND: &str = "but this member has acknowledged";
@@ -51,7 +51,7 @@ impl World {
         if !self.plan.lifecycle || self.plan.churn {
             return Ok(());
         }
-        let until = UNSAFE_PHASE + OUT_OF_SPACE_AT_REST;
+        let until = self.now + OUT_OF_SPACE_AT_REST;
         for node in self.nodes.values_mut().filter(|_| self.chance.one_in(2)) {
             (node.out_of_space_until, node.is_exhausted) = (until + 1, false);
         }
@@ -134,7 +134,8 @@ impl World {
     /// A member has exited for its lost entries, which only another leader sends again.
     pub(super) fn exit_behind(&mut self, id: u64) -> Check {
         self.crash(id);
-        let Some(leader) = self.leader() else { return Ok(()) };
+        // No operator helps in the liveness phase.
+        let Some(leader) = self.leader().filter(|_| self.liveness.is_none()) else { return Ok(()) };
         let others = self.nodes.keys().copied().filter(|other| ![id, leader].contains(other));
         let Some(to) = others.max() else { return Ok(()) };
         self.transfer(leader, to)

@@ -111,7 +111,7 @@ impl World {
         self.nodes.insert(id, Node::default());
         let first = self.chance.below(TICK);
         self.after(first, Event::Tick(id));
-        let longest = if self.chance.one_in(4) { START_MAX } else { START_MAX / 20 };
+        let longest = if self.chance.one_in(4) && !self.safe { START_MAX } else { START_MAX / 20 };
         let late = self.chance.between(1_000, longest);
         self.after(late, Event::Start(id));
     }

@@ -5,7 +5,10 @@ mod calls;
 mod faults;
 mod history;
 mod lifecycle;
+mod liveness;
+mod lost_proposals;
 mod members;
+mod quorum;
 mod repair;
 mod self_join;
 mod self_join_mistakes;
@@ -14,6 +17,7 @@ mod watchers;
 mod wipes;
 
 use self::calls::Response;
+use self::liveness::{LastingFault, LivenessPhase};
 use self::self_join::{Host, JoinStep};
 use crate::bug::Bug;
 use crate::clients::{CLIENTS, Clients};
@@ -32,10 +36,14 @@ use std::time::{Duration, Instant};
 
 /// A tick of raft, in microseconds.
 const TICK: u64 = 100_000;
+/// The election timeout, in microseconds.
+const ELECTION_TIMEOUT: u64 = 10 * TICK;
 /// One in so many ticks tells a member that its leader has ended, which has not.
 const FALSE_REFUSAL_EVERY: u64 = 50;
 /// Time in which everything may go wrong.
 const UNSAFE_PHASE: u64 = 25_000_000;
+/// Time after that in which the seeds with [`Plan::calm_end`] get a leader.
+const CALM_PHASE: u64 = 5_000_000;
 /// Time in which everybody must have caught up once nothing goes wrong any more.
 const SAFE_PHASE: u64 = 30_000_000;
 /// Watchers of all keys.
@@ -56,9 +64,16 @@ enum Event {
     Client(u64),
     Timeout(u64),
     Fault,
+    LoseProposals,
+    /// A member gets a fault that lasts until this time.
+    Break(u64, LastingFault, u64),
+    /// Time to call the members of the healed quorum.
+    Probe,
     /// It loses power for a moment.
     Crash(u64),
     Start(u64),
+    /// Its machine is no longer suspended.
+    WakeUp(u64),
     /// Somebody wants a change of members.
     Operate,
     Watch(u64),
@@ -86,6 +101,12 @@ struct Node {
     kept: Kept,
     /// No save succeeds until then.
     saves_fail_until: u64,
+    /// No save ends until then.
+    hung_until: u64,
+    /// It is not started until then.
+    down_until: u64,
+    /// Until then its Raft gets no proposal of a peer, or of its LeaseKeeper.
+    drops_proposals_until: u64,
     /// Its disk has no free space until then, beyond what its log has reserved.
     out_of_space_until: u64,
     /// Meanwhile, that reserve is used up too.
@@ -99,6 +120,13 @@ struct Node {
     gone: bool,
     /// When one that was removed, and is still needed, asks again whether it may go.
     asks_again_at: u64,
+}
+
+impl Node {
+    fn heal_disk(&mut self) {
+        (self.slow_disk, self.save_delay) = (false, 0);
+        (self.saves_fail_until, self.out_of_space_until) = (0, 0);
+    }
 }
 
 /// How often each kind of thing has happened, and for how many ticks members were in each state.
@@ -144,7 +172,13 @@ pub struct World {
     rolled_back: bool,
     /// Who has applied which entry in another way, and when.
     planted: Option<(u64, u64, u64)>,
+    /// Alarms stay until then.
+    alarms_until: u64,
+    /// No further member or link gets a random fault.
+    is_calm: bool,
+    /// The random phase is over.
     safe: bool,
+    liveness: Option<LivenessPhase>,
     /// Tells what happens.
     loud: bool,
 }
@@ -208,7 +242,10 @@ impl World {
             newest_member: plan.founders,
             rolled_back: false,
             planted: None,
+            alarms_until: 0,
+            is_calm: false,
             safe: false,
+            liveness: None,
             loud: false,
         }
     }
@@ -252,10 +289,22 @@ impl World {
         if self.plan.churn && self.has_faults() {
             self.after(600_000, Event::Operate);
         }
+        if self.plan.lost_proposals && self.has_faults() {
+            self.after(700_000, Event::LoseProposals);
+        }
         self.until(UNSAFE_PHASE)?;
+        self.is_calm = true;
+        if self.plan.calm_end {
+            self.heal_network_and_disks()?;
+            self.keep_disks_full()?;
+            self.until(self.now.max(UNSAFE_PHASE + CALM_PHASE))?;
+        }
+        self.safe = true;
+        if !self.bug.is_some_and(Bug::plants_difference) {
+            self.liveness_phase()?;
+        }
         self.heal()?;
-        self.keep_disks_full()?;
-        self.until(UNSAFE_PHASE + SAFE_PHASE)?;
+        self.until(self.now + SAFE_PHASE)?;
         if self.plan.wipes && self.is_quorum_lost() {
             self.count("quorum lost");
             return Ok(());
@@ -287,8 +336,12 @@ impl World {
             Event::Client(client) => self.client(client)?,
             Event::Timeout(op) => self.finish(op, None),
             Event::Fault => self.fault()?,
+            Event::LoseProposals => self.lose_proposals()?,
+            Event::Break(id, fault, end) => self.begin_lasting_fault(id, fault, end),
+            Event::Probe => self.probe_quorum()?,
             Event::Crash(id) => self.crash_for(id, QUICK_START_MAX),
             Event::Start(id) => self.start(id)?,
+            Event::WakeUp(id) => self.renew_at_wake_up(id)?,
             Event::Operate => self.operate()?,
             Event::Watch(watcher) => self.watch(watcher)?,
             Event::Wipe(host) => self.wipe(host),
@@ -307,6 +360,7 @@ impl World {
         if self.refuses(leader.0, id) {
             self.post(id, Task::Raft(ToRaft::Refused(leader)));
         }
+        self.disarm_alarms(id)?;
         self.check_disk(id)?;
         self.finish_join(id)?;
         self.check_store(id)
@@ -328,7 +382,7 @@ impl World {
 
     /// Whether random faults occur now: not at the end, nor beside a planted difference.
     fn has_faults(&self) -> bool {
-        !self.safe && !self.bug.is_some_and(Bug::plants_difference)
+        !self.is_calm && !self.bug.is_some_and(Bug::plants_difference)
     }
 
     fn node(&mut self, id: u64) -> &mut Node {
@@ -345,9 +399,11 @@ impl World {
         self.process(id).is_some() && self.nodes[&id].paused_until <= self.now
     }
 
-    /// What a member's clock shows.
-    fn clock(&self, id: u64) -> Instant {
-        self.start + Duration::from_micros(self.nodes[&id].clock.at(self.now))
+    /// What a member's monotonic clock shows, and for how long its machine has been suspended.
+    fn clocks(&self, id: u64) -> (Instant, Duration) {
+        let clock = &self.nodes[&id].clock;
+        let suspended = Duration::from_micros(clock.suspended(self.now));
+        (self.start + Duration::from_micros(clock.at(self.now)), suspended)
     }
 
     /// Whether clients call a member. In the end they avoid one that was removed without knowing.

@@ -48,7 +48,10 @@ impl World {
                 let delay = self.chance.between(20, longest);
                 self.after(delay, Event::Run(id, incarnation, thread));
             }
-            (None, Task::Send(message)) => {
+            (None, Task::Send(mut message)) => {
+                if !self.plant_hung_write_bugs(&mut message) {
+                    return;
+                }
                 if self.has_faults() {
                     self.disturb_election(&message);
                 }
@@ -113,10 +116,10 @@ impl World {
         if self.process(id).is_none() {
             return Ok(T::default());
         }
-        let (now, clock, conditions) = (self.now, self.clock(id), self.conditions(id));
+        let (now, clocks, conditions) = (self.now, self.clocks(id), self.conditions(id));
         let node = self.node(id);
         let process = node.process.as_mut().expect("just seen");
-        process.runtime.set_clock(clock);
+        process.runtime.set_clocks(clocks);
         process.ports.conditions = conditions;
         let (before, last_entry) = (process.status(), process.raft.raft.driver.last_entry());
         let result = work(process);
@@ -154,7 +157,9 @@ impl World {
         Conditions {
             now,
             save_takes: node.save_delay + self.chance.between(50, longest),
+            hung_until: node.hung_until,
             save_fails: now < node.saves_fail_until,
+            drops_proposals: self.drops_proposals(id),
             is_exhausted: node.is_exhausted && now < node.out_of_space_until,
         }
     }
@@ -173,6 +178,9 @@ impl World {
     pub(super) fn deliver(&mut self, message: Message) {
         let to = message.to;
         self.note(u64::from(message.msg_type as u32) ^ message.index << 8);
+        if message.get_msg_type() == MessageType::MsgPropose && self.drops_proposals(to) {
+            return;
+        }
         if self.process(to).is_some() && !self.is_removed(message.from, to) {
             if self.has_faults() {
                 self.disturb_catching_up(&message);
@@ -180,6 +188,20 @@ impl World {
             }
             self.post(to, step(message));
         }
+    }
+
+    /// Changes a leader's message as the bug would. Returns whether it is sent.
+    fn plant_hung_write_bugs(&self, message: &mut Message) -> bool {
+        match (self.bug, message.get_msg_type()) {
+            (Some(Bug::HungFollowerResponds), MessageType::MsgHeartbeat) => message.reject = true,
+            (Some(Bug::HungLeaderStays), MessageType::MsgTimeoutNow) => {
+                let committed = self.process(message.from).map_or(0, |it| it.status().committed);
+                let synced = self.nodes[&message.from].disk.synced_index(self.now);
+                return message.context.is_empty() || committed > synced;
+            }
+            _ => {}
+        }
+        true
     }
 
     /// The worst moment for a vote to be forgotten: who has given it loses power, and nobody else

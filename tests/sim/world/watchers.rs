@@ -55,7 +55,11 @@ impl World {
 
     /// A watcher goes to any member that serves, and goes on from the revision that it needs next.
     fn attach(&mut self, watcher: u64) -> Check {
-        let Some(id) = self.any_of(&self.serving()) else { return Ok(()) };
+        let mut serving = self.serving();
+        if let Some(phase) = &self.liveness {
+            serving.retain(|id| *id == phase.member_of_watcher(watcher));
+        }
+        let Some(id) = self.any_of(&serving) else { return Ok(()) };
         self.streams += 1;
         let process = self.process(id).expect("it serves");
         let mut start = self.checks.watches.next(watcher);
