@@ -108,7 +108,7 @@ swap-test: ## etcd and rusd in turns on one directory, by SIGKILL: ARGS=
 random-ops: ## Random restarts, swaps, membership changes, full disks, copies and restores: SEED= SEEDS= ARGS="--jobs 8"
 	scripts/judge.sh random-ops --seed $(SEED) $(if $(SEEDS),--seeds $(SEEDS)) $(ARGS)
 
-versus: ## The same faults on etcd and on rusd, as each kind of client sees them: SEED= SEEDS= ARGS="--faults full-disk,pause"
+versus: ## The same faults on etcd and on rusd, as each kind of client sees them: SEED= SEEDS= ARGS="--faults full-disk,pause" or --pairs
 	scripts/judge.sh versus --seed $(SEED) $(if $(SEEDS),--seeds $(SEEDS)) $(ARGS)
 
 power-cut: ## Power cuts on ext4 and XFS lose no acknowledged write: SEED= ARGS="--cuts 300", as root

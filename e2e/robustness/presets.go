@@ -42,7 +42,10 @@ var versusSyntax = faults.Syntax{
 func versus(f *harness.Flags) {
 	r := &runner{Flags: f, Syntax: versusSyntax, compare: true, firstSeed: 1, seeds: 4, jobs: 4, patience: 40 * time.Second}
 	names := f.String("faults", "", "faults that the seeds choose from, separated by commas; by default all timed ones")
-	r.parse()
+	pairs := f.Bool("pairs", false, "instead of seeds, play a fixed list of lasting pairs of a link fault and a disk fault")
+	if r.parse(); *pairs {
+		r.fixed = lastingPairs()
+	}
 	r.run(func(seed int64) faults.Scenario { return r.FaultOrPair(seed, r.KindsNamed(*names)) })
 }
 

@@ -28,6 +28,8 @@ type runner struct {
 	faults.Syntax
 	// compare also plays each scenario on etcd.
 	compare bool
+	// fixed has the texts of scenarios that are played instead of seeds.
+	fixed []string
 
 	firstSeed            int64
 	seeds, jobs          int
@@ -82,8 +84,11 @@ func (r *runner) run(generate func(seed int64) faults.Scenario) {
 	if r.replay != "" {
 		trials = []*trial{{name: "replay", scenario: step.Get(r.Syntax.Parse(r.replay))}}
 	}
+	for i := 0; r.replay == "" && i < len(r.fixed); i++ {
+		trials = append(trials, &trial{name: fmt.Sprintf("pair-%d", i+1), scenario: step.Get(r.Syntax.Parse(r.fixed[i]))})
+	}
 	overrides := r.Overrides
-	for seed := r.firstSeed; r.replay == "" && len(trials) < r.seeds; seed++ {
+	for seed := r.firstSeed; r.replay == "" && r.fixed == nil && len(trials) < r.seeds; seed++ {
 		// Every other seed has prefix quotas, unless --cluster says otherwise.
 		r.Overrides = fmt.Sprintf("prefix-quota=%t %s", seed%2 == 0, overrides)
 		trials = append(trials, &trial{name: fmt.Sprintf("seed-%d", seed), scenario: generate(seed)})

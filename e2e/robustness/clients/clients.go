@@ -52,6 +52,9 @@ type Kind struct {
 	Pinned bool
 }
 
+// LeastConnections names the clients behind a balancer that chooses so. It needs members with --close-when-gone.
+const LeastConnections = "least-conn"
+
 // Kinds lists all kinds of client.
 var Kinds = []Kind{
 	{history.AllEndpoints, connectToAllEndpoints, false},
@@ -59,6 +62,7 @@ var Kinds = []Kind{
 	{Grpcio, connectGrpcio, false},
 	{"json", connectJSON, false},
 	{"balancer", connectThroughBalancer, false},
+	{LeastConnections, connectThroughLeastConnections, false},
 	{"proxy", connectThroughProxy, false},
 	{Direct, connectDirectly, true},
 }

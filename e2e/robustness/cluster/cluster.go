@@ -168,6 +168,9 @@ func (c *Cluster) configure(process *Member, index int, server string) {
 			args = append(args, "--self-join-password-file="+c.passwordFile())
 		}
 	}
+	if server == Rusd && c.Model.CloseWhenGone {
+		args = append(args, "--close-when-gone")
+	}
 	if server == Rusd && c.Model.PrefixQuota {
 		args = append(args, "--prefix-quota-auto")
 	}

@@ -75,6 +75,8 @@ type Settings struct {
 	SelfJoin bool
 	// PrefixQuota starts every rusd with --prefix-quota-auto.
 	PrefixQuota bool
+	// CloseWhenGone starts every rusd with --close-when-gone.
+	CloseWhenGone bool
 	// StrictReconfig keeps the server's check of membership changes, which delays each by five seconds after a restart.
 	StrictReconfig bool
 	// DiskBytes is the size of each member's tmpfs.

@@ -25,6 +25,7 @@ var createCluster = &Kind{
 		setting("tls", "none", `none|peers|all`),
 		setting("self-join", "false", boolean),
 		setting("prefix-quota", "false", boolean),
+		setting("close-when-gone", "false", boolean),
 		setting("strict-reconfig", "false", boolean),
 		// The default holds two WAL segments of 64 MB, the database, and the space that rusd keeps free.
 		setting("disk-mib", "256", number),
@@ -45,7 +46,7 @@ var createCluster = &Kind{
 		m.Settings = cluster.Settings{
 			ElectionTimeout: op.duration("election-timeout"), Auth: op.option("auth") == "true",
 			PeerTLS: op.option("tls") != "none", ClientTLS: op.option("tls") == "all", SelfJoin: op.option("self-join") == "true",
-			PrefixQuota:    op.option("prefix-quota") == "true",
+			PrefixQuota: op.option("prefix-quota") == "true", CloseWhenGone: op.option("close-when-gone") == "true",
 			StrictReconfig: op.option("strict-reconfig") == "true", DiskBytes: int64(op.number("disk-mib")) << 20,
 		}
 		servers := strings.Split(op.option("servers"), ",")

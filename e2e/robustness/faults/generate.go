@@ -113,8 +113,9 @@ func (x Syntax) FaultOrPair(seed int64, kinds []*Kind) Scenario {
 		if first.traits&Damaging != 0 {
 			members = pick(random, 1, members)
 		}
-		b := x.begin(fmt.Sprintf("members=%d election-timeout=%s auth=%t tls=%s clients=%s,%s,%s", members, pick(random, "1s", "1s", "3s"),
-			pick(random, false, true), pick(random, "peers", "peers", "all"), history.AllEndpoints, others[0], others[1]))
+		b := x.begin(fmt.Sprintf("members=%d election-timeout=%s auth=%t tls=%s close-when-gone=%t clients=%s,%s,%s",
+			members, pick(random, "1s", "1s", "3s"), pick(random, false, true), pick(random, "peers", "peers", "all"),
+			slices.Contains(others[:2], clients.LeastConnections), history.AllEndpoints, others[0], others[1]))
 		if b.addDrawn(first, random) {
 			for draws := 0; paired && draws < drawsPerStep; draws++ {
 				paired = !b.addDrawn(pick(random, kinds...), random)
