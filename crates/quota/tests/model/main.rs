@@ -6,6 +6,11 @@
 //! 4. A prefix that is not growing is not refused while a growing one is admitted.
 //! 5. One restart takes a culprit to at most 88%, and no number of them past the ceiling.
 //!
+//! The first three hold in automatic mode, if that was on before 80% and leases leave some of the
+//! reserve. For the fourth, the steady prefixes have their size before the store is at 80%; one
+//! that grew beyond is excused only as others grow, which `src/tests.rs` checks. With overlapping
+//! writes, the percentages of the fifth allow for what the other members have in flight.
+//!
 //! `SEED=7` runs one seed, and `SEEDS=2000` that many, from `SEED` on.
 
 mod cluster;
