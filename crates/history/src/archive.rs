@@ -14,6 +14,7 @@ use crate::{Error, Result};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Bytes that are read first of a block. Most segments are shorter, and take only this request.
@@ -202,8 +203,17 @@ impl Archive {
 
     /// Fails with [`Error::Damaged`] if a part of a snapshot is missing. It reads none of them.
     pub(crate) fn check_parts(&self, run: RunId, snapshot: &Manifest) -> Result<()> {
+        self.check_some_parts(run, snapshot, 0..snapshot.part_count())
+    }
+
+    pub(crate) fn check_some_parts(
+        &self,
+        run: RunId,
+        snapshot: &Manifest,
+        mut numbers: Range<u64>,
+    ) -> Result<()> {
         let present = self.numbers(&run.snapshot_folder(snapshot.id))?;
-        match (0..snapshot.part_count()).find(|number| present.binary_search(number).is_err()) {
+        match numbers.find(|number| present.binary_search(number).is_err()) {
             Some(number) => Err(self.missing(&run.part(snapshot.id, number))),
             None => Ok(()),
         }

@@ -1,7 +1,7 @@
 //! A revision that can be restored, and the files that it is made of.
 
 use crate::archive::Archive;
-use crate::format::Manifest;
+use crate::format::{KEY_BUCKET, Manifest};
 use crate::reading::Reading;
 use crate::run::Run;
 use crate::{Error, Result};
@@ -54,7 +54,11 @@ impl<'a> RestorePoint<'a> {
         let mut point = self.clone();
         loop {
             // Listing the parts first saves reading a day of changes in vain.
-            let listed = archive.check_parts(run.id, point.snapshot);
+            let listed = archive.check_some_parts(
+                run.id,
+                point.snapshot,
+                point.snapshot.parts_of(KEY_BUCKET),
+            );
             let damage = match listed.and_then(|()| restore(reading, &point)) {
                 Err(damage @ Error::Damaged { .. }) => damage,
                 done => return done,

@@ -62,6 +62,18 @@ async fn encrypted_history_resumes_without_an_identity_and_stays_encrypted() {
     assert!(!has_text(&from, "secret/") && !has_text(&from, "password"));
     history(&from, &format!("show --revision 3 {IDENTITY}")).expect(0, "second password");
     history(&from, &format!("show --at latest {IDENTITY}")).expect(0, "third password");
+
+    // Whichever file of the newer snapshot is lost, the older one stands in.
+    let snapshots = std::fs::read_dir(from.join("stretches/000001/bases")).unwrap();
+    let newer = snapshots.flatten().map(|entry| entry.path()).max().unwrap();
+    let (aside, saved) = (from.with_extension("aside"), from.with_extension("db"));
+    for file in Vec::from_iter(std::fs::read_dir(newer).unwrap().flatten().map(|it| it.path())) {
+        std::fs::rename(&file, &aside).unwrap();
+        history(&from, &format!("save --at latest {} {IDENTITY}", saved.display()))
+            .expect(0, "revision 4 of");
+        assert!(has_text(&saved, "third password"));
+        std::fs::rename(&aside, &file).unwrap();
+    }
     recorder.less("--recipient");
     recorder.fails("is encrypted, so its recorder needs --recipient").await;
 }

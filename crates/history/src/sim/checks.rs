@@ -5,6 +5,7 @@ use super::plan::{Bug, CALM_MS, EPOCH_MS, FAULTS_MS, Fault, GRACE_MS};
 use super::target::Storage;
 use super::world::World;
 use crate::archive::Archive;
+use crate::format::KEY_BUCKET;
 use crate::keys::Keys;
 use crate::reading::Reading;
 use crate::rebuild::values;
@@ -214,7 +215,7 @@ fn check_lost_files(world: &World, run: &Run, newest: &Revision) -> Check {
         let mut lost = vec![match world.below(3) {
             // Of two that were taken at once, the other is as new.
             0 if world.plan.recorders == 1 => run.id.manifest(snapshot.id),
-            _ => run.id.part(snapshot.id, world.below(snapshot.part_count())),
+            _ => run.id.part(snapshot.id, world.below(snapshot.parts_of(KEY_BUCKET).end)),
         }];
         if world.plan.bug == Some(Bug::NoOlderSnapshot) {
             lost.extend(run.snapshots.iter().rev().skip(1).map(|it| run.id.manifest(it.id)));

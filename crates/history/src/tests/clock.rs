@@ -37,6 +37,15 @@ fn times_that_a_running_clock_has_skipped_are_refused() {
 }
 
 #[test]
+fn times_within_a_long_downtime_come_with_a_warning() {
+    let mut history = Fixture::new();
+    history.change(1000, "k", "1");
+    history.restart(HOUR_MS);
+    history.expect(When::Time(5000), "no recorder was running");
+    assert_eq!(history.at(When::Time(5000)), "k 1");
+}
+
+#[test]
 fn small_steps_back_make_times_stand_still() {
     let mut history = Fixture::new();
     history.change(500, "a", "1");

@@ -48,6 +48,12 @@ impl Timeline<'_> {
                  left out, may be older than that",
                 revision + 1
             ));
+        } else if found.unobserved.as_ref().is_some_and(|it| it.end - it.start > BEYOND_END_MS_MAX)
+        {
+            warn(format!(
+                "no recorder was running at {time}; nothing changed then, unless its clock was set \
+                 meanwhile"
+            ));
         }
         if let Some((_, other)) = candidates.iter().rfind(|(_, it)| it.revision != revision) {
             warn(format!(
