@@ -7,9 +7,10 @@ use std::thread::{Builder, Scope};
 
 /// What the inputs in progress and the results not yet taken may weigh. One is always allowed.
 const AHEAD_BYTES_MAX: usize = 48 << 20;
-/// Threads at the start. Each result allows one more, so that a server's queue of new connections
-/// does not overflow.
-const FIRST_THREADS: usize = 4;
+/// Threads at the start, and the results that allow one more. So a server's queue of new
+/// connections does not overflow, and a few large files do not get the memory of many threads.
+const FIRST_THREADS: usize = 8;
+const RESULTS_PER_THREAD: usize = 16;
 
 /// An iterator over `work(input)`, for inputs that come with their weight in bytes.
 pub struct ReadAhead<'scope, 'env, I: Iterator, In, Out> {
@@ -17,7 +18,7 @@ pub struct ReadAhead<'scope, 'env, I: Iterator, In, Out> {
     inputs: Peekable<I>,
     work: &'env (dyn Fn(In) -> Out + Sync),
     threads_max: usize,
-    threads_allowed: usize,
+    results_taken: usize,
     /// The last one is used first: the allocator keeps memory for each thread that has worked.
     idle: Vec<Worker<In, Out>>,
     /// In the order of their inputs, with the weight of each.
@@ -49,7 +50,7 @@ where
             inputs: inputs.peekable(),
             work,
             threads_max: if threads_max > 1 { threads_max } else { 0 },
-            threads_allowed: FIRST_THREADS,
+            results_taken: 0,
             idle: Vec::new(),
             busy: VecDeque::new(),
             busy_bytes: 0,
@@ -57,7 +58,8 @@ where
     }
 
     fn start_more(&mut self) {
-        while self.busy.len() < self.threads_allowed.min(self.threads_max)
+        let threads_allowed = FIRST_THREADS + self.results_taken / RESULTS_PER_THREAD;
+        while self.busy.len() < threads_allowed.min(self.threads_max)
             && let Some(&(_, bytes)) = self.inputs.peek()
             && (self.busy.is_empty() || self.busy_bytes + bytes <= AHEAD_BYTES_MAX)
             && let Some(worker) = self.idle.pop().or_else(|| self.spawn())
@@ -97,7 +99,7 @@ where
         let result = worker.results.recv().expect("reading a file does not panic");
         self.idle.push(worker);
         self.busy_bytes -= bytes;
-        self.threads_allowed += 1;
+        self.results_taken += 1;
         Some(result)
     }
 }

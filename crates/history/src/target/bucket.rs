@@ -108,8 +108,12 @@ impl Target for Bucket {
     fn read(&self, name: &str, bytes_max: Option<usize>) -> io::Result<Bytes> {
         let range = bytes_max.map(|bytes| (0..bytes as u64).into());
         let options = GetOptions { range, ..GetOptions::default() };
-        let read = async { self.store.get_opts(&self.path(name), options).await?.bytes().await };
-        match self.runtime.block_on(read) {
+        let (store, path) = (self.store.clone(), self.path(name));
+        // On the runtime's thread, which reuses its buffers. The allocator would keep megabytes for
+        // each of the many threads that call this.
+        let read =
+            self.runtime.spawn(async move { store.get_opts(&path, options).await?.bytes().await });
+        match self.runtime.block_on(read)? {
             // No range fits an empty object.
             Err(error) if bytes_max.is_some() && has_code(&error, "InvalidRange") => {
                 Ok(Bytes::new())

@@ -1,7 +1,7 @@
 //! HTTP for the library of buckets, over this program's own names, sockets and TLS.
 
 use crate::codec::SECTION_BYTES_MAX;
-use http::header::HOST;
+use http::header::{CONTENT_LENGTH, HOST};
 use http_body_util::{BodyExt as _, Limited};
 use object_store::ClientOptions;
 use object_store::client::{
@@ -24,8 +24,11 @@ use tower::BoxError;
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// A request has a second more for each so many bytes that it sends.
 const BYTES_PER_SECOND_MIN: usize = 64 << 10;
-/// Requests that a command makes at a time. At 30 ms each, a day of segments then takes 4 s.
-pub const REQUESTS_MAX: usize = 128;
+/// Requests that a command makes at a time. At 30 ms each, a day of segments then takes 8 s. Each
+/// takes up to a megabyte.
+pub const REQUESTS_MAX: usize = 64;
+/// The most memory that is reserved for a response before it has come.
+const RESERVED_BYTES_MAX: usize = 16 << 20;
 /// Connections that are kept for the next request.
 const IDLE_MAX: usize = REQUESTS_MAX;
 
@@ -77,7 +80,10 @@ impl Connections {
         let limit = SILENCE_MAX + Duration::from_secs(sending as u64);
         let (head, body) = timeout(limit, client.sender.send_request(request)).await??.into_parts();
         let mut body = Limited::new(body, SECTION_BYTES_MAX);
-        let mut whole = Vec::new();
+        // A vector that doubles would leave as much again to the allocator.
+        let announced =
+            head.headers.get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
+        let mut whole = Vec::with_capacity(announced.unwrap_or(0).min(RESERVED_BYTES_MAX));
         while let Some(frame) = timeout(SILENCE_MAX, body.frame()).await? {
             whole.extend_from_slice(&frame?.into_data().unwrap_or_default());
         }
