@@ -176,6 +176,8 @@ pub struct Lifecycle {
     quorum: Quorum,
     log: LogHealth,
     has_store: bool,
+    /// Another member is known as the leader.
+    follows_leader: bool,
     join_phase: Option<JoinPhase>,
 }
 
@@ -189,6 +191,7 @@ impl Default for Lifecycle {
             quorum: Quorum::Lost,
             log: LogHealth::default(),
             has_store: true,
+            follows_leader: false,
             join_phase: None,
         }
     }
@@ -212,6 +215,12 @@ impl Lifecycle {
     #[must_use]
     pub fn with_join_phase(self, join_phase: Option<JoinPhase>) -> Lifecycle {
         Lifecycle { join_phase, ..self }
+    }
+
+    /// The lifecycle of a member that knows another as the leader, or does not.
+    #[must_use]
+    pub fn with_leader(self, follows_leader: bool) -> Lifecycle {
+        Lifecycle { follows_leader, ..self }
     }
 
     /// While there is one, the member is not ready. It follows the log by its [`Lifecycle::rules`],
@@ -279,7 +288,9 @@ impl Lifecycle {
             State::Repairing => {
                 Rules { raft: RaftRole::Voter, replicated: false, local: false, snapshot: false }
             }
-            State::DiskStalled => Rules { replicated: true, ..stale(RaftRole::Voter) },
+            State::DiskStalled => {
+                Rules { replicated: true, snapshot: !self.others_go_on(), ..stale(RaftRole::Voter) }
+            }
             // It goes on in the WAL's preallocated space, and every member rejects puts.
             State::OutOfSpace if is_needed && self.disk == DiskState::Full => Rules::ALL,
             State::OutOfSpace => stale(RaftRole::Absent),
@@ -290,6 +301,12 @@ impl Lifecycle {
     /// Whether the other voters can commit without this member.
     pub fn others_are_a_quorum(self) -> bool {
         self.quorum == Quorum::WithoutMember
+    }
+
+    /// Whether the others may be committing. A leader shows that even where this member does not
+    /// reach a quorum of them, as long as its election timer runs.
+    pub fn others_go_on(self) -> bool {
+        self.others_are_a_quorum() || self.follows_leader
     }
 
     /// Whether the member steers gRPC clients to the other members, since it cannot serve them.
@@ -353,6 +370,14 @@ mod tests {
         }
         let founder = after(&[]).with_join_phase(Some(JoinPhase::AwaitingVoters));
         assert!(!founder.after(Event::Disk(Full, WithoutMember)).closes_client_ports());
+    }
+
+    #[test]
+    fn a_stalled_member_gives_no_snapshot_while_a_leader_goes_on() {
+        // One of its links is cut, so it does not see that the others are a quorum.
+        let stalled = after(&[STALLED, Event::Disk(HasSpace, NeedsMember)]);
+        assert!(!stalled.with_leader(true).rules().snapshot);
+        assert!(stalled.with_leader(false).rules().snapshot);
     }
 
     /// The state, the role in Raft, and everything that holds of the member.

@@ -88,7 +88,7 @@ impl PublishedLifecycle {
     /// up, and a disk that is back has yet to write what was committed during its stall.
     pub(crate) async fn catch_up(&self, linearizable_read: impl Future<Output = Result<()>>) {
         if self.may_lag.load(Ordering::SeqCst)
-            && self.get().others_are_a_quorum()
+            && self.get().others_go_on()
             && linearizable_read.await.is_ok()
         {
             self.may_lag.store(false, Ordering::SeqCst);

@@ -89,6 +89,8 @@ impl Publisher<PublishedRaft> {
             self.raft.committed_with_peers.store(committed, Ordering::Release);
         }
         self.raft.status.store(Arc::new(status));
+        let follows_leader = status.leader.0 != 0 && !status.is_leader;
+        self.lifecycle.update(|lifecycle| lifecycle.with_leader(follows_leader));
         if status.leader.0 != 0 && status.leader != before.leader {
             self.raft.leader_changes.fetch_add(1, Ordering::Relaxed);
         }
