@@ -222,11 +222,10 @@ pub fn peers(
     let hash = Arc::new(move |rev| shared.require_store().and_then(|()| reads.hash_kv(rev)));
     let stores = stores::router(member.stores.clone(), move |asked| store.serve_peer(asked));
     let (keeper, state) = (member.disk_keeper.clone(), core.raft.state().clone());
-    let disks = disk_notice::reporting_router(
-        core.transport.clone(),
-        move |id, is_full| keeper.peer_notice(id, is_full),
-        move || state.disk.status().lacks_quorum(state.lifecycle.get()),
-    );
+    let disks = disk_notice::notice_router(core.transport.clone(), move |peer, is_full| {
+        keeper.peer_notice(peer, is_full);
+        state.disk.status().report(state.lifecycle.get(), peer)
+    });
     let pages = http::peer_router(core.clone(), hash);
     let history = member.history.clone();
     let samples = log_sample::router(core.transport.clone(), move |range| history.sample(range));

@@ -67,7 +67,8 @@ bugs! {
     /// DiskKeeper does not repeat the notice that its disk is full.
     FullNoticeSentOnce: from(LIFECYCLE_FROM, |it| !it.churn), "full disks";
     /// A full member stays out of Raft although the others have no quorum without it.
-    LackOfQuorumIgnored: from(LIFECYCLE_FROM + 200, |it| it.calm_end && rolls_back(it)), "full disks";
+    LackOfQuorumIgnored: from(LIFECYCLE_FROM + 200, |it| it.calm_end && rolls_back(it)),
+        "full disks";
     /// A LeaseKeeper that was restarted renews a lease whose revoke is still on its way.
     RevokesForgotten: any(SLOW_LEADERS_FROM + 154), "before its time";
     /// A renewal counts only once the leader has applied all that is committed.

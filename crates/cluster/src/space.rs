@@ -39,6 +39,17 @@ pub enum Quorum {
     Lost,
 }
 
+/// What a peer tells a full member about the voters with free space that it reaches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QuorumReport {
+    /// See [`DiskStatus::lacks_quorum`].
+    Lacking,
+    /// They are a quorum without the full member, which need not reach them all itself.
+    Complete,
+    /// The peer is an etcd or an older rusd, or still counts the full member among them.
+    Unknown,
+}
+
 /// The conclusions that one member draws from the disks of all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiskStatus {
@@ -51,8 +62,9 @@ pub struct DiskStatus {
     /// Full members that the quorum does without.
     down: Vec<MemberId>,
     quorum: Quorum,
-    /// Whether the reachable voters with free space are a quorum, whatever they report.
-    reaches_quorum_with_space: bool,
+    /// How many reachable voters with free space there are beyond a quorum, whatever they report.
+    /// `None` if they are none.
+    spare_voters: Option<usize>,
 }
 
 impl DiskStatus {
@@ -83,7 +95,7 @@ impl DiskStatus {
         let has_space = |id: &MemberId| disk(*id) == DiskState::HasSpace;
         let successors: Vec<MemberId> = voters.iter().copied().filter(has_space).collect();
         let reachable = successors.len() + full.iter().filter(|id| voters.contains(id)).count();
-        let reaches_quorum_with_space = successors.len() >= quorum;
+        let spare_voters = successors.len().checked_sub(quorum);
         let counted = || successors.iter().filter(|id| !peer_lacks_quorum(**id));
         let are_needed = counted().count() < quorum && reachable >= quorum;
         let (needed, down): (Vec<_>, Vec<_>) =
@@ -98,13 +110,22 @@ impl DiskStatus {
         };
         let role = Lifecycle::default().after(Event::Disk(disk(own), quorum)).rules().raft;
         let is_standby = role == RaftRole::Absent;
-        DiskStatus { is_standby, successors, needed, down, quorum, reaches_quorum_with_space }
+        DiskStatus { is_standby, successors, needed, down, quorum, spare_voters }
     }
 
     /// Whether the local member is in no quorum of voters with free space: it reaches too few of
     /// them, or does not vote itself. Full peers must then not count on it.
     pub fn lacks_quorum(&self, lifecycle: Lifecycle) -> bool {
-        !self.reaches_quorum_with_space || lifecycle.rules().raft < RaftRole::Voter
+        self.spare_voters.is_none() || lifecycle.rules().raft < RaftRole::Voter
+    }
+
+    /// The response to a notice of the full member `to`.
+    pub fn report(&self, lifecycle: Lifecycle, to: MemberId) -> QuorumReport {
+        match self.spare_voters {
+            _ if self.lacks_quorum(lifecycle) => QuorumReport::Lacking,
+            Some(0) if self.successors.contains(&to) => QuorumReport::Unknown,
+            _ => QuorumReport::Complete,
+        }
     }
 
     /// Whether the cluster has a quorum, and needs the local member for it.
@@ -205,5 +226,13 @@ mod tests {
         assert!(!status("sfs").lacks_quorum(voter));
         assert!(status("sfu").lacks_quorum(voter));
         assert!(status("sfs").lacks_quorum(behind));
+    }
+
+    #[test]
+    fn a_quorum_is_reported_only_without_the_member_that_asks() {
+        use QuorumReport::{Complete, Lacking, Unknown};
+        let report = |disks| status(disks).report(Lifecycle::default(), MemberId(2));
+        let reports = ["sfs", "sss", "ssu", "sfu", "sfssu", "ssusu"].map(report);
+        assert_eq!(reports, [Complete, Complete, Unknown, Lacking, Complete, Unknown]);
     }
 }

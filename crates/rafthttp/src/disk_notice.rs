@@ -1,6 +1,6 @@
 //! `POST /rusd/disk`: a member tells its peers whether its disk is full. The body is one byte, 1
-//! for full. The response is 204, or 200 if the peer is in no quorum of voters with free space.
-//! An etcd answers 404, and never sends a notice. An older rusd never answers 200.
+//! for full. The response is a [`QuorumReport`]: 200 for `Lacking`, 202 for `Complete`, else 204.
+//! An etcd answers 404, and never sends a notice. An older rusd may answer 204 in every case.
 
 use super::{Pool, Transport};
 use axum::Router;
@@ -10,6 +10,7 @@ use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 use rusd_base::ids::MemberId;
 use rusd_cluster::members::Member;
+use rusd_cluster::space::QuorumReport;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -32,8 +33,8 @@ pub struct NoticeResponse {
 pub struct DiskNotifier {
     transport: Transport,
     pool: Arc<Pool>,
-    responded: mpsc::Sender<NoticeResponse>,
-    responses: mpsc::Receiver<NoticeResponse>,
+    responded: mpsc::Sender<(MemberId, QuorumReport)>,
+    responses: mpsc::Receiver<(MemberId, QuorumReport)>,
 }
 
 impl DiskNotifier {
@@ -44,8 +45,14 @@ impl DiskNotifier {
     }
 
     /// Takes the oldest response that has arrived, without waiting.
-    pub fn next_response(&mut self) -> Option<NoticeResponse> {
+    pub fn next_report(&mut self) -> Option<(MemberId, QuorumReport)> {
         self.responses.try_recv().ok()
+    }
+
+    /// [`DiskNotifier::next_report`], which only tells whether the peer lacks a quorum.
+    pub fn next_response(&mut self) -> Option<NoticeResponse> {
+        let (peer, report) = self.next_report()?;
+        Some(NoticeResponse { peer, lacks_quorum: report == QuorumReport::Lacking })
     }
 
     /// Notifies each of these members that is connected, without waiting. A notice may be lost.
@@ -62,8 +69,12 @@ impl DiskNotifier {
                     let body = Bytes::from(vec![u8::from(is_full)]);
                     let response = pool.post_with(&url, PATH, headers.clone(), body, TIMEOUT).await;
                     if let Ok((status, _)) = response {
-                        let lacks_quorum = status == StatusCode::OK;
-                        let _ = responded.try_send(NoticeResponse { peer: id, lacks_quorum });
+                        let report = match status {
+                            StatusCode::OK => QuorumReport::Lacking,
+                            StatusCode::ACCEPTED => QuorumReport::Complete,
+                            _ => QuorumReport::Unknown,
+                        };
+                        let _ = responded.try_send((id, report));
                         return;
                     }
                 }
@@ -80,18 +91,32 @@ pub fn router(
     reporting_router(transport, on_notice, || false)
 }
 
-/// The endpoint that receives notices. `on_notice` gets the sender and whether its disk is full.
-/// `lacks_quorum` gives [`NoticeResponse::lacks_quorum`]. Neither may block.
+/// [`notice_router`] for a member that only reports whether it lacks a quorum.
 pub fn reporting_router(
     transport: Transport,
     on_notice: impl Fn(MemberId, bool) + Clone + Send + Sync + 'static,
     lacks_quorum: impl Fn() -> bool + Clone + Send + Sync + 'static,
 ) -> Router {
+    notice_router(transport, move |from, is_full| {
+        on_notice(from, is_full);
+        if lacks_quorum() { QuorumReport::Lacking } else { QuorumReport::Unknown }
+    })
+}
+
+/// The endpoint that receives notices. `on_notice` gets the sender and whether its disk is full,
+/// and must not block.
+pub fn notice_router(
+    transport: Transport,
+    on_notice: impl Fn(MemberId, bool) -> QuorumReport + Clone + Send + Sync + 'static,
+) -> Router {
     let receive = move |headers: HeaderMap, body: Bytes| async move {
         let from = transport.calling_member(&headers).ok_or(StatusCode::FORBIDDEN)?;
         let [state @ (0 | 1)] = body[..] else { return Err(StatusCode::BAD_REQUEST) };
-        on_notice(from, state == 1);
-        Ok(if lacks_quorum() { StatusCode::OK } else { StatusCode::NO_CONTENT })
+        Ok(match on_notice(from, state == 1) {
+            QuorumReport::Lacking => StatusCode::OK,
+            QuorumReport::Complete => StatusCode::ACCEPTED,
+            QuorumReport::Unknown => StatusCode::NO_CONTENT,
+        })
     };
     Router::new().route(PATH, post(receive)).layer(DefaultBodyLimit::max(1))
 }

@@ -129,8 +129,8 @@ impl DiskKeeper {
         if self.disks.measured(own, now) {
             self.notifier.notify(self.deps.shared.store.members().iter(), is_full);
         }
-        while let Some(response) = self.notifier.next_response() {
-            self.disks.responded(response.peer, response.lacks_quorum, now);
+        while let Some((peer, report)) = self.notifier.next_report() {
+            self.disks.responded(peer, report, now);
         }
         self.publish(now);
         life.later(CHECK_INTERVAL, |keeper, life| keeper.check(life));

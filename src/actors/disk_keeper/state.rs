@@ -2,7 +2,7 @@
 
 use crate::actors::node_state::{PublishedDisk, Publisher};
 use rusd_base::ids::MemberId;
-use rusd_cluster::space::{DiskState, DiskStatus};
+use rusd_cluster::space::{DiskState, DiskStatus, QuorumReport};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,15 +23,15 @@ pub struct ClusterDisks {
     notified_at: Option<Instant>,
     /// When each full peer last said so. Only members can, and old entries are dropped.
     full_peers: BTreeMap<MemberId, Instant>,
-    /// When each peer last responded that it lacks a quorum. Empty while this member has space.
-    peers_without_quorum: BTreeMap<MemberId, Instant>,
+    /// Each peer's last response, and its time. Empty while this member has space.
+    reports: BTreeMap<MemberId, (QuorumReport, Instant)>,
 }
 
 impl ClusterDisks {
     pub fn new(state: Arc<Publisher<PublishedDisk>>, started_at: Instant) -> ClusterDisks {
         let own = if state.is_disk_full() { DiskState::Full } else { DiskState::HasSpace };
-        let (full_peers, peers_without_quorum) = Default::default();
-        ClusterDisks { state, own, started_at, notified_at: None, full_peers, peers_without_quorum }
+        let (full_peers, reports) = Default::default();
+        ClusterDisks { state, own, started_at, notified_at: None, full_peers, reports }
     }
 
     /// Records the state of this member's disk. Returns whether peers are to be notified of it.
@@ -52,12 +52,9 @@ impl ClusterDisks {
         };
     }
 
-    /// Records a peer's response to a notice: its [`DiskStatus::lacks_quorum`].
-    pub fn responded(&mut self, peer: MemberId, lacks_quorum: bool, now: Instant) {
-        match lacks_quorum {
-            true => self.peers_without_quorum.insert(peer, now),
-            false => self.peers_without_quorum.remove(&peer),
-        };
+    /// Records a peer's response to a notice.
+    pub fn responded(&mut self, peer: MemberId, report: QuorumReport, now: Instant) {
+        self.reports.insert(peer, (report, now));
     }
 
     /// `connected_since` is `None` for a peer that cannot be reached.
@@ -66,19 +63,20 @@ impl ClusterDisks {
         self.full_peers.retain(|_, at| now - *at < NOTICE_LIFETIME);
         let is_full = self.own != DiskState::HasSpace;
         let awaits_peers = is_full && now < self.started_at + PEER_CONNECT_TIME;
-        self.peers_without_quorum
-            .retain(|_, at| is_full && !awaits_peers && now - *at < NOTICE_LIFETIME);
+        self.reports.retain(|_, (_, at)| is_full && !awaits_peers && now - *at < NOTICE_LIFETIME);
+        // Only this member's links may be cut.
+        let are_reached = self.reports.values().any(|(it, _)| *it == QuorumReport::Complete);
         let disk = |id| {
             match (connected_since(id), self.full_peers.get(&id)) {
                 _ if id == state.member_id => self.own,
-                (None, _) if awaits_peers => DiskState::HasSpace,
+                (None, _) if awaits_peers || are_reached => DiskState::HasSpace,
                 (None, _) => DiskState::Unknown,
                 // A notice from before the connection may be of the peer's previous process.
                 (Some(since), Some(at)) if *at >= since => DiskState::Full,
                 (Some(_), _) => DiskState::HasSpace,
             }
         };
-        let lacks_quorum = |id| self.peers_without_quorum.contains_key(&id);
+        let lacks_quorum = |id| matches!(self.reports.get(&id), Some((QuorumReport::Lacking, _)));
         let status =
             DiskStatus::with_reports(&state.store.members(), state.member_id, disk, lacks_quorum);
         let (before, quorum) = (Arc::clone(&state.disk.status()), status.quorum());

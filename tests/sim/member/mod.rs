@@ -24,7 +24,7 @@ use rusd_base::clock::Clock as _;
 use rusd_base::ids::MemberId;
 use rusd_cluster::lifecycle::State::Starting;
 use rusd_cluster::members::{Members, publish_request};
-use rusd_cluster::space::DiskState;
+use rusd_cluster::space::{DiskState, QuorumReport};
 use rusd_mvcc::watch::StreamId;
 use rusd_pb::raftpb::HardState;
 use rusd_raft::{driver::NodeStatus, effect::WalWrite};
@@ -120,13 +120,10 @@ impl Process {
                 self.disks.notified(MemberId(peer), is_full, self.runtime.now());
                 self.publish_disks();
             }
-            Task::NoticeResponse(peer, lacks_quorum) => {
+            Task::NoticeResponse(peer, report) => {
                 let is_ignored = self.facts.bug == Some(Bug::LackOfQuorumIgnored);
-                self.disks.responded(
-                    MemberId(peer),
-                    lacks_quorum && !is_ignored,
-                    self.runtime.now(),
-                );
+                let report = if is_ignored { QuorumReport::Unknown } else { report };
+                self.disks.responded(MemberId(peer), report, self.runtime.now());
                 self.publish_disks();
             }
             Task::Send(_) | Task::SendSnapshot(..) | Task::Exit => {

@@ -6,6 +6,7 @@ use rusd::simulation::{
     Fed, Mailbox, StoreEvent, ToLeaseKeeper, ToRaft, ToStore, WalSynced, WatchRequest,
 };
 use rusd_base::clock::Clock;
+use rusd_cluster::space::QuorumReport;
 use rusd_mvcc::watch::Outcome;
 use rusd_pb::raftpb::Message;
 use rusd_state::replica::CatchUp;
@@ -19,7 +20,7 @@ pub enum Task {
     Synced(WalSynced),
     RaftTimer,
     Store(Box<ToStore>),
-    /// The checkpointer has opened the leader's snapshot at this index.
+    /// The installer has opened the leader's snapshot at this index.
     SnapshotOpened(u64),
     /// The same for another member's store.
     StoreOpened(Box<State>, CatchUp),
@@ -32,8 +33,8 @@ pub enum Task {
     HistoryScanned(Outcome),
     /// A peer reports whether its disk is full.
     DiskNotice(u64, bool),
-    /// A peer responds to such a notice, with whether it lacks a quorum.
-    NoticeResponse(u64, bool),
+    /// A peer responds to such a notice.
+    NoticeResponse(u64, QuorumReport),
     Send(Message),
     SendSnapshot(Message, Box<State>),
     /// The member was removed, and exits.

@@ -34,11 +34,11 @@ impl World {
         let is_due = self.with(id, |process| Ok(process.check_disk(own, &peers)))?;
         for peer in peers.into_iter().filter(|peer| is_due && *peer != id) {
             let state = self.process(peer).expect("it is reachable").state();
-            let lacks_quorum = state.disk.status().lacks_quorum(state.lifecycle.get());
+            let report = state.disk.status().report(state.lifecycle.get(), MemberId(id));
             for delay in self.net.arrivals(id, peer, &mut self.chance) {
                 self.post_after(delay, peer, Task::DiskNotice(id, own != DiskState::HasSpace));
                 if self.is_awake(peer) && self.net.connects(peer, id) {
-                    self.post_after(2 * delay, id, Task::NoticeResponse(peer, lacks_quorum));
+                    self.post_after(2 * delay, id, Task::NoticeResponse(peer, report));
                 }
             }
         }
