@@ -33,6 +33,11 @@ impl Clock {
         }
     }
 
+    /// It goes on now, if it stands still.
+    pub fn resume(&mut self, now: u64) {
+        self.still.1 = self.still.1.min(now);
+    }
+
     /// It jumps.
     pub fn jump(&mut self, ahead: u64) {
         self.ahead += ahead;

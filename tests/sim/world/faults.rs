@@ -144,6 +144,7 @@ impl World {
         node.kept = Kept { lost_entry, is_marked, applied, damaged: node.kept.damaged | is_marked };
         node.incarnation += 1;
         (node.threads, node.paused_until) = Default::default();
+        node.clock.resume(self.now);
         let calls = self.calls.iter().filter(|(_, (member, _))| *member == id);
         for op in Vec::from_iter(calls.map(|(op, _)| *op)) {
             self.finish(op, None);
