@@ -65,7 +65,7 @@ impl Defragmenter {
         // A task of its own: it is not stopped halfway because its caller has gone.
         let running = tokio::spawn(async move {
             // Before the lock, so that an automatic run speeds up too.
-            let _waiting = parts.checkpointer.hurry();
+            let _waiting = parts.checkpointer.inbox.lock().waiting_clients.clone();
             let turn = Arc::clone(&parts.turn);
             let _turn = turn.lock().await;
             parts.run(false).await.map_err(|error| pinned_path::resolve(&error).into_owned())

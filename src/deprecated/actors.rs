@@ -2,7 +2,7 @@
 
 use super::published::Published;
 use crate::actors::auth::Provider;
-use crate::actors::checkpointer::{self, ActorHost, CheckpointerHandle, Install, Running};
+use crate::actors::checkpointer::{ActorHost, CheckpointerHandle, Install, Running};
 use crate::actors::compactor::Compactor;
 use crate::actors::corruption::{AskHash, Corruption, HashChecker, Intervals};
 use crate::actors::defragment::Defragmenter;
@@ -30,7 +30,7 @@ use rusd_state::lease::LeaseReader;
 use rusd_state::lease::renewals::Renewals;
 use rusd_state::replica::ReplicatedState;
 use rusd_storage::checkpoint::Checkpoint;
-use rusd_storage::checkpointer::Store;
+use rusd_storage::checkpointer::{Checkpointer, Schedule};
 use rusd_storage::engine::Current;
 use rusd_storage::wal::{SegmentPreallocator, Wal, WalReader};
 use std::path::PathBuf;
@@ -243,15 +243,20 @@ pub fn start_checkpointer(
 ) -> std::io::Result<Running> {
     let CheckpointerParts { checkpoint, engine, reader, dir, snaps_kept, raft, shared, clock } =
         parts;
-    let store = Store { checkpoint, engine, reader, dir, snaps_kept };
     let (state, shutdown) = (shared.writer(), shared.shutdown.clone());
-    checkpointer::spawn(
-        handle,
-        store,
-        ActorHost { raft: raft.into(), state, shutdown },
+    let first = Checkpointer {
+        file: checkpoint,
+        engine,
+        replaced_engines: Vec::new(),
+        reader,
+        dir,
+        snaps_kept,
+        schedule: Schedule::new(clock.now()),
+        inbox: handle.inbox.clone(),
+        host: Arc::new(ActorHost { raft: raft.into(), state, shutdown }),
         clock,
-        install,
-    )
+    };
+    handle.spawn(first, install)
 }
 
 #[doc(hidden)]

@@ -23,7 +23,7 @@ pub(super) const VERSION_TIMEOUT: Duration = Duration::from_secs(2);
 /// `config.go` BootstrapTimeoutEffective).
 const BOOTSTRAPPED_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long names of all members may take to be known.
-const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The questions, asked over peer ports; they block.
 pub trait Ask {

@@ -127,9 +127,7 @@ async fn run_process(config: &Config, extensions: Extensions, stop: &Stop) -> Re
         None => None,
     };
     let mut booted = recover(config, &connector).await?;
-    if let Some(peers) = new_peers {
-        (booted.remotes, booted.existed) = (peers, false);
-    }
+    booted.remotes = new_peers.or(booted.remotes);
     let marker = JoiningMarker::of(&booted.dir.member());
     let joining = self_join.as_ref().zip(marker.exists().then_some(marker));
     let member =
@@ -228,7 +226,8 @@ async fn serve_member(
 async fn recover(config: &Config, connector: &Connector) -> Result<Booted, String> {
     let (config, ask) = (config.clone(), glue::AskPeers::new(connector.clone()));
     let booted = tokio::task::spawn_blocking(move || boot::boot(&config, &ask)).await;
-    booted.map_err(|error| error.to_string())?
+    let booted = booted.map_err(|error| error.to_string())?;
+    booted.map_err(|error| rusd_base::pinned_path::resolve(&error.to_string()).into_owned())
 }
 
 /// Ends the actors within the time that a stop may take, then writes the files up.

@@ -3,7 +3,7 @@
 
 use crate::actors::auth::messages::token_sink;
 use crate::actors::auth::{AuthActor, AuthClient, AuthDeps, Passwords, Proven, Provider};
-use crate::actors::checkpointer::{self, ActorHost, CheckpointerHandle, Trigger};
+use crate::actors::checkpointer::{self, ActorHost, CheckpointerHandle, Install, Trigger};
 use crate::actors::compactor::Compactor;
 use crate::actors::consistency::history::HistoryGuard;
 use crate::actors::consistency::periodic::{self, Corruption, HashChecker};
@@ -35,7 +35,7 @@ use rusd_base::backpressure::WatchPool;
 use rusd_base::clock::{Clock, SystemClock};
 use rusd_base::ids::MemberId;
 use rusd_base::pacer::BulkPacer;
-use rusd_base::{govalue, memory_limit, threads};
+use rusd_base::{govalue, memory_limit, release, threads};
 use rusd_cluster::members::{Member as Listed, PeerChange};
 use rusd_config::prefix_quota::PrefixQuotaConfig;
 use rusd_config::settings::{AutoCompaction, Config};
@@ -49,10 +49,13 @@ use rusd_state::apply::Machine;
 use rusd_state::auth::password;
 use rusd_state::lease::LeaseReader;
 use rusd_state::lease::renewals::Renewals;
+use rusd_storage::checkpointer::{Checkpointer, Schedule};
+use rusd_storage::datadir::DataDir;
 use rusd_storage::engine::Current;
 use rusd_storage::image::{Image, StoreImage};
+use rusd_storage::install::Installer;
 use rusd_storage::markers::{LostEntryMarker, Outvoted, UnverifiedMarker};
-use rusd_storage::wal::SegmentPreallocator;
+use rusd_storage::wal::{Metadata, SegmentPreallocator, WalReader};
 use rusd_transport::tls::Connector;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -139,7 +142,7 @@ pub async fn start(
     booted: Booted,
 ) -> Result<Member, String> {
     let (publishers, (queue, requests)) = (publish(&booted), RequestQueue::new());
-    let Booted { member, wal, log, mut state, dir, .. } = booted;
+    let Booted { member, wal, recovery, mut state, dir, .. } = booted;
     let (shared, clock): (_, Arc<dyn Clock>) = (publishers.store.reader(), Arc::new(SystemClock));
     let timing = RaftTiming {
         tick_interval: Duration::from_millis(config.heartbeat_interval_ms),
@@ -160,7 +163,7 @@ pub async fn start(
         base.shutdown.request(ShutdownReason::Removed);
     }
     let checker = base.checker();
-    if config.experimental_initial_corrupt_check && booted.existed {
+    if config.experimental_initial_corrupt_check && booted.remotes.is_none() {
         let checked = checker.at_start().await;
         // A store that cannot be read has no hash, and is exchanged.
         let is_damaged = state.machine.failure().or(state.machine.bad_page()).is_some();
@@ -172,12 +175,18 @@ pub async fn start(
         member,
         election_ticks: config.election_ticks(),
         pre_vote: config.pre_vote,
-        applied: booted.applied,
+        applied: recovery.hard_state().commit,
     };
+    let (has_v2_entries, has_version_fallen) =
+        (recovery.newest_v2() > 0, recovery.version_fell_at() > 0);
+    // Members since 3.6 exit on some v2 entries of a 3.5, so they keep none before the snapshot.
+    let catchup = if release::minor().has_v2 { config.snapshot_catchup_entries } else { 0 };
+    let log = recovery.finish(&state, catchup);
     let driver = Driver::new(settings, log, wal.reader(), &glue::raft_logger());
     let driver = driver.map_err(|error| error.to_string())?;
     let (raft_thread, raft_runtime) = rt::thread_with_sockets("raft");
-    let (transport, sink) = base.connect(raft_runtime, dir.snap(), &booted.remotes);
+    let (transport, sink) =
+        base.connect(raft_runtime, dir.snap(), &booted.remotes.unwrap_or_default());
 
     // The two that mostly sleep share a thread.
     let derived = rt::named_thread("lease-keeper");
@@ -193,10 +202,10 @@ pub async fn start(
     let checkpointer = CheckpointerHandle::default();
     let mut trigger =
         Trigger::new(checkpointer.clone(), config.snapshot_count, booted.snapshot_index);
-    if booted.newest_v2 > 0 {
+    if has_v2_entries {
         trigger.note_v2(base.clock.now());
     }
-    if booted.version_fell_at > 0 {
+    if has_version_fallen {
         trigger.force();
     }
     let stores = Arc::new(Stores::new(transport.clone()));
@@ -265,22 +274,21 @@ pub async fn start(
         RaftActor::recovered(driver, links, files, peers)
     });
     is_attached.await.map_err(|_| "RaftActor did not start".to_owned())?;
-    let files = rusd_storage::checkpointer::Store {
-        checkpoint: booted.checkpoint,
+    let (raft, shutdown) = (Mailbox::from(raft_actor.recipient()), base.shutdown.clone());
+    let first = Checkpointer {
+        file: booted.checkpoint,
         engine: engine.clone(),
+        replaced_engines: Vec::new(),
         reader: base.reader.clone(),
         dir: dir.snap(),
         snaps_kept: config.max_snapshots,
+        schedule: Schedule::new(base.clock.now()),
+        inbox: checkpointer.inbox.clone(),
+        host: Arc::new(ActorHost { raft, state: publishers.checkpoint, shutdown }),
+        clock: base.clock.clone(),
     };
-    let host = ActorHost {
-        raft: Mailbox::from(raft_actor.recipient()),
-        state: publishers.checkpoint,
-        shutdown: base.shutdown.clone(),
-    };
-    let install = boot::installer(config, dir, entries, base.shared.clone());
-    let checkpointing =
-        checkpointer::spawn(checkpointer.clone(), files, host, base.clock.clone(), install)
-            .map_err(|error| format!("failed to start the checkpointer: {error}"))?;
+    let checkpointing = (checkpointer.spawn(first, base.installer(dir, entries)))
+        .map_err(|error| format!("failed to start the checkpointer: {error}"))?;
 
     let serving = Arc::new(watch::Sender::new(true));
     let defragmenter = Defragmenter {
@@ -337,13 +345,15 @@ pub async fn start(
 /// Publishes the recovered state, before any actor runs.
 fn publish(booted: &Booted) -> Publishers {
     let publishers = Publishers::new(booted.member, booted.cluster_id);
-    let store = &publishers.store;
-    store.publish_recovered(&booted.state, booted.applied, booted.applied_term);
+    let (store, recovery) = (&publishers.store, &booted.recovery);
+    let applied = recovery.hard_state().commit;
+    store.publish_recovered(&booted.state, applied, booted.applied_term);
     // The entries before the snapshot were not read, so any of them may be outdated.
-    let outdated = booted.snapshot_index.max(booted.newest_v2).max(booted.newest_limited_change);
+    let outdated =
+        booted.snapshot_index.max(recovery.newest_v2()).max(recovery.newest_limited_change());
     store.publish_outdated(outdated);
-    store.publish_version_fell(booted.version_fell_at);
-    publishers.wal.publish_synced(booted.applied, 0);
+    store.publish_version_fell(recovery.version_fell_at());
+    publishers.wal.publish_synced(applied, 0);
     publishers
 }
 
@@ -505,6 +515,16 @@ impl Base<'_> {
         let make = move || DiskKeeper::linked(deps.clone()).with_files(files.clone());
         let keeper = rt::supervise(&rt::named_thread("disk-keeper"), self.clock.clone(), make);
         DiskHandle(keeper.recipient())
+    }
+
+    fn installer(&self, dir: DataDir, log: WalReader) -> Install {
+        let (state, options) = (self.shared.clone(), boot::options(self.config));
+        let identity = Metadata { node_id: state.member_id.0, cluster_id: state.cluster_id.0 };
+        let mut installer = Installer { dir, log, identity, options, is_quarantined: false };
+        Box::new(move |replacement| {
+            let installed = installer.install(replacement, state.store.loss().as_ref());
+            installed.map_err(|error| error.to_string())
+        })
     }
 
     fn store_config(&self) -> store::StoreConfig {

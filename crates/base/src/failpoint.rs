@@ -67,7 +67,7 @@ pub const SNAP_RECEIVED: &str = "snap-received";
 pub const INSTALL_SAVE: &str = "install-save";
 /// It has, and is about to save the hard state that makes it count.
 pub const INSTALL_RECORDED: &str = "install-recorded";
-/// The checkpointer is about to give a leader's database the name of its own.
+/// The installer is about to give a leader's database the name of its own.
 pub const INSTALL_RENAME: &str = "install-rename";
 /// It has, and is about to import it.
 pub const INSTALL_IMPORT: &str = "install-import";

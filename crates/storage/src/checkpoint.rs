@@ -23,6 +23,7 @@ use bytes::Bytes;
 use incremental::{Growing, Grown};
 use open_events::Visits;
 use replacement::Replacement;
+pub(crate) use replacement::SyncPolicy;
 use retired::Retired;
 use rusd_base::failpoint;
 use rusd_bbolt::{Db, Meta, PAGE_BYTES, Pins, Plan, WriteError};
@@ -31,7 +32,6 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 /// etcd removes files whose names begin so when it starts.
 const TEMPORARY: &str = "db.tmp.rusd";
@@ -59,7 +59,7 @@ pub enum CheckpointError {
     #[error("checkpoint: the file cannot grow: {0}")]
     CannotGrow(String),
     /// Whoever paces the writes has ended it.
-    #[error("checkpoint: the member is stopping")]
+    #[error("checkpoint: the member is stopping, or replacing its store")]
     Stopped,
 }
 
@@ -67,6 +67,9 @@ type Result<T> = std::result::Result<T, CheckpointError>;
 
 /// Called after each part that was written; says whether to go on.
 pub type Pace<'a> = &'a mut dyn FnMut() -> bool;
+
+/// The same, but it also says when the next parts are fsynced. `None` abandons the write.
+type SyncPace<'a> = &'a mut dyn FnMut() -> Option<SyncPolicy>;
 
 /// How a checkpoint is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,10 +113,6 @@ pub struct Checkpoint {
     retired: Vec<Retired>,
     /// Replaced files that are still valid, and so must stay locked.
     superseded: Vec<Arc<File>>,
-    /// Set by the [`Pace`] while no client writes. A replacement then syncs less often.
-    pub(crate) is_log_idle: Arc<AtomicBool>,
-    /// Set by the [`Pace`] while a client waits for a replacement, with the same effect.
-    pub(crate) is_awaited: Arc<AtomicBool>,
 }
 
 /// A state that is on the disk and that no meta page names yet.
@@ -145,14 +144,8 @@ impl Prepared {
 impl Checkpoint {
     /// Of the directory `dir`, which has no database file.
     pub fn none(dir: &Path) -> Checkpoint {
-        Checkpoint {
-            dir: dir.to_owned(),
-            current: None,
-            retired: Vec::new(),
-            superseded: Vec::new(),
-            is_log_idle: Arc::default(),
-            is_awaited: Arc::default(),
-        }
+        let (retired, superseded) = (Vec::new(), Vec::new());
+        Checkpoint { dir: dir.to_owned(), current: None, retired, superseded }
     }
 
     /// Of the directory `dir`, whose database file is `file`, locked, and perhaps the last level of
@@ -191,9 +184,9 @@ impl Checkpoint {
         self.dir.join("db")
     }
 
-    /// Writes what makes the file one of the engine's rows as they are, where nothing that is in
-    /// use stands. `expected` are the bytes to be written, about: of a growth they set the size of
-    /// its parts, and a replacement fails at once if they do not fit on the disk.
+    /// Writes and fsyncs the engine's state in pages that nothing refers to yet. `expected` is
+    /// about how many bytes that takes: it sets the size of the chunks, and a replacement fails at
+    /// once if the disk has less space.
     pub fn prepare(
         &mut self,
         engine: &Engine,
@@ -201,19 +194,30 @@ impl Checkpoint {
         expected: u64,
         pace: Pace<'_>,
     ) -> Result<Prepared> {
+        self.prepare_paced(engine, way, expected, &mut || pace().then_some(SyncPolicy::EveryChunk))
+    }
+
+    /// [`Checkpoint::prepare`], for a caller that also decides how often a replacement is fsynced.
+    pub(crate) fn prepare_paced(
+        &mut self,
+        engine: &Engine,
+        way: Way,
+        expected: u64,
+        pace: SyncPace<'_>,
+    ) -> Result<Prepared> {
         let (view, leases) = engine.begin_checkpoint()?;
         match self.current.as_mut().filter(|_| way == Way::Grow) {
             Some(current) if current.can_grow() => {
                 // IMPORTANT: the fingerprint by which a start recognises this file is recorded
                 // before the first page, which changes its size and time.
                 engine.writing_origin(Fingerprint::of(&current.file)?.state())?;
-                current.grow((&view, leases), expected, pace)
+                current.grow((&view, leases), expected, &mut || pace().is_some())
             }
             _ => self.prepare_rewrite(view, expected, pace),
         }
     }
 
-    fn prepare_rewrite(&self, view: View, expected: u64, pace: Pace<'_>) -> Result<Prepared> {
+    fn prepare_rewrite(&self, view: View, expected: u64, pace: SyncPace<'_>) -> Result<Prepared> {
         // To defragment is the way out of a full disk. So a file that frees at least as much as it
         // takes may use the reserve, and so may the first, without which no etcd could start here.
         let is_relief = self.current.is_none() || expected > 0 && self.bytes() >= 2 * expected;

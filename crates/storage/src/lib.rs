@@ -29,6 +29,7 @@ mod fuzz;
 pub mod image;
 pub mod import;
 pub mod initial_state;
+pub mod install;
 pub mod markers;
 pub mod ownership;
 pub mod quarantine;

@@ -7,9 +7,11 @@ use prost::Message as _;
 use rusd_base::clock::{Clock, SystemClock};
 use rusd_base::failpoint;
 use rusd_base::streamed_file::Streamed;
+use rusd_cluster::state::Cluster;
 use rusd_obs::metrics::metrics;
 use rusd_pb::raftpb::{self, ConfState, SnapshotMetadata};
 use rusd_pb::snappb;
+use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -108,6 +110,50 @@ pub fn save(dir: &Path, snap: &Snap) -> Result<(), SnapError> {
     }
     metrics().snap_save.observe(begun.elapsed().as_secs_f64());
     Ok(())
+}
+
+/// Deletes the snapshot at an index and term, if there is one. An error is logged.
+pub(crate) fn remove(dir: &Path, (index, term): (u64, u64)) {
+    if let Err(error) =
+        files::unless_missing(std::fs::remove_file(dir.join(file_name(term, index))))
+    {
+        tracing::warn!(%error, index, "failed to remove a snapshot that the WAL has not recorded");
+    }
+}
+
+/// Renames the damaged files of a directory to `.snap.broken` (etcd v3.5.17 `snapshotter.go`
+/// loadSnap), except the one at the index and term `in_use`. An error is logged.
+pub fn rename_damaged(dir: &Path, (index, term): (u64, u64)) {
+    let in_use = dir.join(file_name(term, index));
+    for path in paths(dir).unwrap_or_default().into_iter().filter(|path| *path != in_use) {
+        let bytes = std::fs::read(&path).map_err(|error| error.to_string());
+        let Err(reason) = bytes.and_then(|bytes| count_members(&parse(bytes.into())?)) else {
+            continue;
+        };
+        let renamed = std::fs::rename(&path, path.with_extension("snap.broken"));
+        match (renamed, path.display()) {
+            (Ok(()), path) => tracing::warn!(%path, reason, "renamed to a broken snap file"),
+            (Err(error), path) => {
+                tracing::warn!(%path, %error, "failed to rename a broken snap file");
+            }
+        }
+    }
+}
+
+/// How many members a snapshot's tree has; raft's configuration beside it must name the same.
+pub(crate) fn count_members(snap: &Snap) -> Result<usize, String> {
+    let cluster = Cluster::from_json(&snap.tree)?;
+    let table: BTreeSet<u64> = cluster.members().iter().map(|member| member.id).collect();
+    let ConfState { voters, learners, .. } = &snap.conf_state;
+    let named: BTreeSet<u64> = voters.iter().chain(learners).copied().collect();
+    if table != named {
+        let ids = |ids: &BTreeSet<u64>| {
+            ids.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(", ")
+        };
+        let (table, named) = (ids(&table), ids(&named));
+        return Err(format!("its tree has the members {table}, its configuration {named}"));
+    }
+    Ok(table.len())
 }
 
 /// The database that comes with a leader's snapshot, on its way into a file.

@@ -6,12 +6,12 @@ use actix::Recipient;
 use rusd_base::limits::LOG_BYTES_PER_SNAPSHOT_MAX;
 use rusd_base::release;
 use rusd_state::replica::SnapshotState;
+use rusd_storage::checkpointer::Urgency;
 use std::time::{Duration, Instant};
 
-/// So long after an entry of the v2 store was applied a snapshot is wanted. etcd 3.6 ends at a
-/// start that reads some of them, and 3.7.0 to 3.7.3 at any: on the way to these a member must find
-/// none behind its newest snapshot. A member since 3.6 writes none, and does not wait with those
-/// that it has found.
+/// A snapshot is due this long after a v2 entry was applied. etcd 3.6 exits on some v2 entries
+/// after its newest snapshot, and 3.7.0 to 3.7.3 on any. A member since 3.6 writes none, and takes
+/// a snapshot at once if it finds one.
 const V2_ENTRY_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// StoreActor's side of snapshots: when the newest was taken, and when the next is due.
@@ -23,16 +23,16 @@ pub struct Trigger {
     /// Index of the newest.
     index: u64,
     log_bytes: u64,
-    /// When the first entry of the v2 store behind it was applied.
+    /// When the first v2 entry after it was applied.
     v2_since: Option<Instant>,
-    /// One is wanted at once.
-    is_forced: bool,
+    /// Of the next one. Above [`Urgency::Routine`] it is due at once.
+    urgency: Urgency,
 }
 
 impl Trigger {
     /// After a start from the snapshot at `index`.
     pub fn new(handle: CheckpointerHandle, count: u64, index: u64) -> Trigger {
-        Trigger { handle, count, index, log_bytes: 0, v2_since: None, is_forced: false }
+        Trigger { handle, count, index, log_bytes: 0, v2_since: None, urgency: Urgency::Routine }
     }
 
     /// Applied entries after which one is wanted.
@@ -48,12 +48,14 @@ impl Trigger {
     /// An entry of the v2 store was applied.
     pub fn note_v2(&mut self, now: Instant) {
         self.v2_since.get_or_insert(now);
-        self.is_forced |= !release::minor().has_v2;
+        if !release::minor().has_v2 {
+            self.force();
+        }
     }
 
     /// Makes a snapshot of what is applied due at once, whatever its checkpoint costs.
     pub fn force(&mut self) {
-        self.is_forced = true;
+        self.urgency = Urgency::Snapshot;
     }
 
     /// Whether one is due after so many entries, or so much log, however few entries it holds, or
@@ -61,7 +63,7 @@ impl Trigger {
     pub fn is_due(&self, applied: u64, log_bytes: u64, now: Instant) -> bool {
         let many = applied.saturating_sub(self.index) > self.count;
         let has_v2 = self.v2_since.is_some_and(|since| now - since >= V2_ENTRY_AGE_MAX);
-        let wanted = self.is_forced || has_v2 || self.is_long(log_bytes);
+        let wanted = self.urgency > Urgency::Routine || has_v2 || self.is_long(log_bytes);
         let due = many || (applied > self.index && wanted);
         due && !self.handle.is_snapping()
     }
@@ -70,20 +72,21 @@ impl Trigger {
         log_bytes.saturating_sub(self.log_bytes) > LOG_BYTES_PER_SNAPSHOT_MAX
     }
 
-    /// Has a machine made of a database that another member sent, for `store`.
+    /// See [`CheckpointerHandle::install`].
     pub fn install(&self, replacement: Replacement, store: Recipient<ToStore>) {
         self.handle.install(replacement, store);
     }
 
-    /// The machine is that of the snapshot at `index`.
+    /// The newest snapshot is the one at `index`, when the WAL had grown by `log_bytes`.
     pub fn installed(&mut self, index: u64, log_bytes: u64) {
         (self.index, self.log_bytes, self.v2_since) = (index, log_bytes, None);
     }
 
     pub fn snap(&mut self, snap: SnapshotState, log_bytes: u64) {
-        let hurry = self.is_long(log_bytes) || std::mem::take(&mut self.is_forced);
-        (self.index, self.log_bytes, self.v2_since) = (snap.index, log_bytes, None);
-        self.handle.snap(snap, hurry);
+        let forced = std::mem::take(&mut self.urgency);
+        let urgency = if self.is_long(log_bytes) { Urgency::Snapshot } else { forced };
+        self.installed(snap.index, log_bytes);
+        self.handle.snap(snap, urgency > Urgency::Routine);
     }
 }
 
@@ -115,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_of_the_v2_store_are_soon_behind_a_snapshot() {
+    fn a_snapshot_soon_covers_v2_entries() {
         let handle = CheckpointerHandle::default();
         let mut trigger = Trigger::new(handle, 10, 100);
         let begun = SystemClock.now();

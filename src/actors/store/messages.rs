@@ -21,7 +21,7 @@ pub enum ToStore {
     Connect { raft: Recipient<ToRaft>, lease_keeper: Recipient<ToLeaseKeeper> },
     /// Committed entries, or a snapshot to install or send, in the order of the log.
     Work(StoreWork<Waiter>),
-    /// The checkpointer has opened a leader's snapshot, or another member's store.
+    /// The installer has opened a leader's snapshot, or another member's store.
     Installed(Machine),
     /// It has failed to open another member's store, for this reason.
     NotExchanged(String),

@@ -3,14 +3,14 @@
 //! The plan and the checks that depend on flags need the members and the cluster version as of the
 //! commit index, so those are replayed here, in memory.
 
-use super::{advice, check_v2_keys, options, upgrade};
+use super::error::{Result, StartError};
+use super::{advice, open::options, upgrade};
 use crate::node::join::Ask;
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::ids::MemberId;
 use rusd_base::{pinned_path, release};
 use rusd_cluster::members::Rejected;
-use rusd_cluster::v2::Time;
-use rusd_cluster::version;
+use rusd_cluster::{state::Cluster, v2::Time, version};
 use rusd_config::settings::{Config, V2Deprecation};
 use rusd_mvcc::backend::{Backend as _, Batch, Bucket, MemBackend};
 use rusd_pb::raftpb::Entry;
@@ -19,10 +19,10 @@ use rusd_state::apply::{self, Machine, Payload, payload};
 use rusd_state::replica::{Recovery, ReplicatedState};
 use rusd_storage::datadir::DataDir;
 use rusd_storage::import::{self, ImportError};
-use rusd_storage::recovery::execute::Result;
 use rusd_storage::recovery::{self, Facts, Outcome, Plan, Refusal};
-use rusd_storage::wal::{Inspected, WalError};
+use rusd_storage::wal::{self, Inspected, WalError};
 use std::fs::File;
+use std::path::Path;
 use std::sync::Arc;
 
 /// The buckets that say who the members are and which version the cluster has.
@@ -44,35 +44,53 @@ pub(super) struct Preflight {
     pub recovery: Recovery,
 }
 
-/// Plans the start from this directory and WAL, and logs the plan.
-pub(super) fn check(
+/// Reads and locks the log, without changing it.
+pub(super) fn read_wal(config: &Config, dir: &Path) -> Result<Inspected> {
+    let mut found = wal::read(dir, &mut |_, _| {})?;
+    // The WAL is shorter than its sync note says, but no member is left that counts on the rest.
+    if let Some(broken) = found.broken.take_if(|_| config.force_new_cluster) {
+        tracing::warn!(error = %broken, "the new cluster begins with what is left of the log");
+    }
+    Ok(found)
+}
+
+/// Reads the WAL, and the facts about the files beside it.
+pub(super) fn inspect(config: &Config, dir: &DataDir, wal: &Path) -> Result<(Inspected, Facts)> {
+    let (wal, has_v2) = (read_wal(config, wal)?, release::minor().has_v2);
+    let facts = recovery::inspect(&wal, (&dir.snap(), &dir.engine()), dir.database(), has_v2);
+    Ok((wal, facts.map_err(Refusal::Other)?))
+}
+
+/// Plans the start, and logs the plan.
+pub(super) fn plan(
     config: &Config,
     dir: &DataDir,
-    wal: Inspected,
-    damage: Option<&str>,
+    (wal, mut facts): (Inspected, Facts),
+    damage: &Option<String>,
     ask: &dyn Ask,
 ) -> Result<Preflight> {
-    let has_v2 = release::minor().has_v2;
-    let mut facts = recovery::inspect(&wal, (&dir.snap(), &dir.engine()), dir.database(), has_v2)?;
-    (facts.force_new_cluster, facts.damage) = (config.force_new_cluster, damage.map(str::to_owned));
+    (facts.force_new_cluster, facts.damage) = (config.force_new_cluster, damage.clone());
     if let Some((_, reason)) = facts.outvoted.as_ref().filter(|_| config.force_new_cluster) {
         tracing::warn!(reason, "the new cluster begins with a store that was outvoted");
     }
-    let plan = recovery::make_plan(&mut facts).map_err(|refusal| match refusal {
-        Refusal::TruncatedWal(short) => advice::short_log(config, dir, &facts.wal_dir, &short),
-        other => other.to_string(),
-    })?;
-    check_v2_keys(config.v2_deprecation, &facts.snapshot.cluster)?;
+    let plan = match recovery::make_plan(&mut facts) {
+        Err(Refusal::TruncatedWal(short)) => {
+            Err(Refusal::Other(advice::short_log(config, dir, &facts.wal_dir, &short)))?
+        }
+        plan => plan?,
+    };
+    check_v2_keys(config.v2_deprecation, &facts.snapshot.cluster).map_err(StartError::Flags)?;
 
     let received = plan.uses_received.then(|| facts.open_received()).transpose()?;
     let database = received.as_ref().or(dir.database());
     if let Some(file) = database.filter(|_| plan.verifies_database) {
-        import::verify(file).map_err(|error| format!("{}: {error}", dir.snap_db().display()))?;
+        let damaged = |error| Refusal::Other(format!("{}: {error}", dir.snap_db().display()));
+        import::verify(file).map_err(damaged)?;
     }
     let (recovery, state) = replay_cluster(config, &wal, &facts, &plan, database)?;
-    let members = state.cluster.members();
-    admit(config, &state)?;
-    upgrade::refuse_skip(MemberId(wal.metadata.node_id), members, &facts.log.tail, ask)?;
+    let (own, members) = (MemberId(wal.metadata.node_id), state.cluster.members());
+    admit(config, &state).map_err(StartError::Flags)?;
+    upgrade::refuse_skip(own, members, &facts.log.tail, ask).map_err(StartError::Flags)?;
 
     facts.add_members(members, dir.database());
     let mut plan = recovery::make_plan(&mut facts)?;
@@ -108,6 +126,22 @@ pub(super) fn admit(
     Ok(())
 }
 
+/// Whether a snapshot may hold keys of the v2 API (etcd v3.5.17 `server.go`
+/// assertNoV2StoreContent).
+pub(crate) fn check_v2_keys(stage: V2Deprecation, cluster: &Cluster) -> Result<(), String> {
+    if !cluster.has_v2_keys() {
+        return Ok(());
+    }
+    if !matches!(stage, V2Deprecation::NotYet | V2Deprecation::WriteOnlySkipCheck) {
+        let stage = stage.as_str();
+        return Err(format!(
+            "detected disallowed custom content in v2store for stage --v2-deprecation={stage}"
+        ));
+    }
+    tracing::warn!("detected custom v2store content: there are keys of the v2 API");
+    Ok(())
+}
+
 /// Applies the committed entries that concern members, versions or the v2 tree.
 fn replay_cluster(
     config: &Config,
@@ -128,23 +162,17 @@ fn replay_cluster(
     recovery.reach(reached.max(snapshot.index))?;
     let (from, commit) = recovery.ahead().into_inner();
     let now = Time::of_day(SystemClock.unix());
-    let mut visit = |entry: Entry| match concerns_cluster(&entry) {
-        true => recovery
-            .replay(&mut state, &entry, now)
-            .map(drop)
-            .map_err(|it| WalError::Stopped(it.to_string())),
-        false => Ok(()),
-    };
-    if from <= commit {
-        wal.reader().for_each(from, commit, &mut visit)?;
-    }
+    wal.reader().for_each(from, commit, &mut |entry| {
+        let replayed = concerns_cluster(&entry).then(|| recovery.replay(&mut state, &entry, now));
+        replayed.transpose().map(drop).map_err(|error| WalError::Stopped(error.to_string()))
+    })?;
     let (has_store, index) =
         (!matches!(plan.outcome, Outcome::WithoutStore(_)), recovery.newest_limited_change());
     if !has_store && release::minor().has_max_learners && index > recorded_index {
-        Err(format!(
+        Err(Refusal::Other(format!(
             "only the store recorded whether entry {index} added a learner, which depends on \
              --max-learners: remove this member and add it again"
-        ))?;
+        )))?;
     }
     Ok((recovery, state))
 }

@@ -5,13 +5,25 @@ use bytes::Bytes;
 use prost::Message as _;
 use rusd_base::url::Url;
 use rusd_bbolt::testing::{consistent_index, file};
+use rusd_cluster::identity;
 use rusd_cluster::members::add_change;
+use rusd_cluster::state::Cluster;
 use rusd_config::testing::serve as config_of;
 use rusd_mvcc::backend::{Backend as _, Batch, Bucket, RowReader as _};
 use rusd_pb::mvccpb::KeyValue;
-use rusd_pb::raftpb::HardState;
-use rusd_storage::markers::JoiningMarker;
+use rusd_pb::raftpb::{Entry, HardState};
+use rusd_raft::bootstrap::bootstrap;
+use rusd_storage::markers::{JoiningMarker, WaitingMarker};
 use rusd_storage::snap::{self, Snap};
+use rusd_storage::wal::Metadata;
+use std::path::Path;
+use std::time::Duration;
+
+/// With the error as the operator reads it.
+fn boot(config: &Config, ask: &dyn Ask) -> Result<Booted, String> {
+    let text = |error: StartError| rusd_base::pinned_path::resolve(&error.to_string()).into_owned();
+    super::boot(config, ask).map_err(text)
+}
 
 /// No member is there.
 struct Nobody;
@@ -83,10 +95,10 @@ fn boot_forced_leaves_the_member_alone() {
         // Again and again, as a start script may.
         for config in [&forced, &plain, &forced] {
             let booted = boot(config, &Nobody).unwrap();
-            assert_eq!((booted.applied, booted.log.last_index), (commit, commit));
-            assert!(booted.log.tail.is_empty());
-            assert_eq!(booted.log.hard_state.commit, commit);
-            assert_eq!(booted.log.conf_state.voters, [own.0]);
+            let log = booted.recovery.finish(&booted.state, 0);
+            assert_eq!((log.hard_state.commit, log.last_index), (commit, commit));
+            assert!(log.tail.is_empty());
+            assert_eq!(log.conf_state.voters, [own.0]);
             let ids = booted.state.cluster.members().iter().map(|member| member.id);
             assert_eq!(ids.collect::<Vec<_>>(), [own.0]);
             booted.engine.close().unwrap();
@@ -98,7 +110,7 @@ fn boot_forced_leaves_the_member_alone() {
 fn boot_forced_without_data_means_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let booted = boot(&config(dir.path(), &["--force-new-cluster"]), &Nobody).unwrap();
-    assert_eq!((booted.applied, booted.log.last_index), (1, 1));
+    assert_eq!((booted.recovery.hard_state().commit, booted.recovery.log().last_index), (1, 1));
     booted.engine.close().unwrap();
 }
 
@@ -291,4 +303,27 @@ fn boot_sees_a_marker_that_is_written_while_it_waits_for_the_lock() {
     drop(running);
     let error = next.join().unwrap().expect("it started with the wrong store");
     assert!(error.ends_with("says that the store is wrong: outvoted"), "{error}");
+}
+
+#[test]
+fn boot_renames_damaged_snapshots_unless_it_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = config(dir.path(), &[]);
+    restore(&config);
+    let snaps = dir.path().join("member/snap");
+    let torn = snaps.join("0000000000000002-0000000000000005.snap");
+    std::fs::write(&torn, [0; 4096]).unwrap();
+    let without_tree = Snap { index: 6, term: 2, conf_state: Default::default(), tree: "{".into() };
+    snap::save(&snaps, &without_tree).unwrap();
+    let count = |extension: &str| {
+        let paths = std::fs::read_dir(&snaps).unwrap().map(|entry| entry.unwrap().path());
+        paths.filter(|path| path.extension().is_some_and(|it| it == extension)).count()
+    };
+    std::fs::write(snaps.join("db"), [7; 20_000]).unwrap();
+    assert_refused(&config, "no valid meta page");
+    assert_eq!((count("snap"), count("broken")), (3, 0));
+    write_database(dir.path(), 2..50, 4);
+    assert_eq!(boot_revision(&config), 49);
+    assert_eq!((count("snap"), count("broken")), (1, 2));
+    assert!(torn.with_extension("snap.broken").exists());
 }

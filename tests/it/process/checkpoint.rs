@@ -272,3 +272,21 @@ async fn snapshots_are_of_the_entries_at_which_etcd_takes_them() {
     assert!(taken.len() >= 4 && taken[0] <= 13 && taken.windows(2).all(is_next), "{taken:?}");
     verify(&member);
 }
+
+#[tokio::test]
+async fn checkpoint_at_a_stop_has_its_snapshots_recorded() {
+    let mut member = single_with(&["--snapshot-count", "10"], "").await;
+    // Checkpoints, and so snapshots, wait for a program that has the file open.
+    let _copy = File::open(member.data_dir().join("member/snap/db")).unwrap();
+    for key in 0..25 {
+        member.put(key.to_string(), "v").await.unwrap();
+    }
+    member.stop().await;
+    let recorded = replay(&member).log.snapshots;
+    let files = names(&member, "snap", ".snap");
+    assert_eq!(files.len(), 2, "{files:?}");
+    for file in files {
+        let snap = snap::parse(fs::read(&file).unwrap().into()).unwrap();
+        assert!(recorded.contains(&(snap.index, snap.term)), "{file:?} is not in {recorded:?}");
+    }
+}

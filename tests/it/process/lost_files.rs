@@ -57,3 +57,17 @@ async fn deleted_old_wal_segment_is_made_unnecessary() {
     member.restart("").await;
     assert_eq!(revision(&member).await, written);
 }
+
+#[tokio::test]
+async fn database_that_is_deleted_just_before_a_stop_is_written_again() {
+    let mut member = single_with(&["--snapshot-count=5"], "").await;
+    let mut written = 0;
+    for _ in 0..20 {
+        written = member.put("k", "v").await.unwrap();
+    }
+    member.maintenance().defragment(rpc::DefragmentRequest {}).await.unwrap();
+    fs::remove_file(member.data_dir().join("member/snap/db")).unwrap();
+    member.stop().await;
+    member.run("").await;
+    assert_eq!(revision(&member).await, written);
+}

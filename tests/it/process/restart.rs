@@ -1,7 +1,7 @@
 //! A restart keeps the engine, and reads the saved key index instead of every revision, however the
 //! member stopped.
 
-use super::daemon::{Member, single};
+use super::daemon::{Member, members, single};
 use rusd::pb::etcdserverpb as rpc;
 use std::path::PathBuf;
 
@@ -88,4 +88,13 @@ async fn restart_keeps_the_engine_of_a_small_store() {
         assert_eq!(count(&member).await, keys);
         assert!(witness.exists(), "start {keys} rebuilt the engine");
     }
+}
+
+#[tokio::test]
+async fn restart_serves_after_a_first_start_that_could_only_create_the_wal() {
+    let mut member = members(1, &[]).remove(0);
+    member.start("wal-write=return(EIO)");
+    member.ended().await;
+    member.run("").await;
+    member.put("k", "v").await.unwrap();
 }

@@ -2,6 +2,7 @@
 //! runtime (`tasks.rs`) and the I/O (`ports.rs`, `store.rs`, `repair.rs`) are simulated.
 
 mod access;
+mod checkpointer;
 mod leases;
 mod log_writer;
 mod ports;
@@ -60,6 +61,7 @@ pub struct Process {
     revoking: BTreeSet<(u64, i64)>,
     watches: server::WatchState,
     disks: server::ClusterDisks,
+    checkpointer: checkpointer::Checkpointer,
     /// Since when each reachable peer has been so.
     connected: BTreeMap<u64, Instant>,
     pub lifecycle: server::Publisher<server::PublishedLifecycle>,

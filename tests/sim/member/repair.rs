@@ -99,7 +99,7 @@ impl Process {
         StoreCopy { file, index: self.machine().position().0, donor: self.state().member_id }
     }
 
-    /// Opens a copy and has it catch up, as the checkpointer does.
+    /// Opens a copy and has it catch up, as the installer does.
     pub(super) fn install_copy(
         &mut self,
         state: State,

@@ -237,6 +237,7 @@ impl Process {
             new_leases: Box::new(new_leases),
             watches,
             disks: server::ClusterDisks::new(Arc::new(publishers.disk), now),
+            checkpointer: super::checkpointer::Checkpointer::new(now),
             raft: raft_state,
             store: server::StoreState::new(state, store_links, repair, compaction),
             lifecycle: publishers.lifecycle,

@@ -1,11 +1,13 @@
 //! StoreActor's I/O on the simulated disk and network. It also notes what is applied.
 
+use super::checkpointer::Checkpointer;
 use super::ports::Ports;
 use super::start::open;
 use super::{Process, Task};
 use crate::bug::Bug;
 use crate::disk::{Engine, State};
 use rusd::simulation::{StoreEvent, StoreIo, ToRaft, Waiter};
+use rusd_base::clock::Clock as _;
 use rusd_base::error::Error;
 use rusd_base::ids::MemberId;
 use rusd_cluster::members::Member;
@@ -21,8 +23,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Entries after which a member takes a snapshot, in the seeds where it takes any.
-const SNAPSHOT_ENTRIES: u64 = 40;
 /// A member ends so long after its own removal was applied, in microseconds: others hear of the
 /// removal from it.
 const LEAVE_AFTER: u64 = 1_000_000;
@@ -102,7 +102,7 @@ impl Process {
                 reader.save_index(reader.next_part(), || true).map_err(|e| e.to_string())?;
             }
         }
-        self.snap_if_due();
+        self.request_snapshot_if_due();
         Ok(())
     }
 
@@ -139,23 +139,12 @@ impl Process {
         engine: Arc<Engine>,
         news: &mut News,
     ) -> Result<(), String> {
+        self.checkpointer = Checkpointer::new(self.runtime.now());
         (self.ports.engine, self.ports.is_marked, self.is_wrong) = (engine, false, false);
         let (effects, _, held) = self.store.replica.replace_store(machine);
         self.store.run_effects(effects, &mut self.ports).map_err(|error| self.exit(&error))?;
         news.installed = Some((self.applied(), self.hash_of_entry()));
         held.into_iter().try_for_each(|work| self.apply(work, news))
-    }
-
-    fn snap_if_due(&mut self) {
-        let is_due =
-            self.facts.plan.snapshots && self.applied() >= self.ports.snapped + SNAPSHOT_ENTRIES;
-        if is_due && !self.store.repair.is_under_way() && !self.store.replica.is_installing() {
-            let state = self.copy().file;
-            let (index, term, conf_state) = (state.index, state.term, self.members().conf_state());
-            self.ports.disk.snapped(state);
-            self.ports.snapped = index;
-            self.handle.send(ToRaft::SnapSaved { index, term, conf_state });
-        }
     }
 }
 

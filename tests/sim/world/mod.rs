@@ -362,6 +362,9 @@ impl World {
         }
         self.disarm_alarms(id)?;
         self.check_disk(id)?;
+        if self.plan.snapshots {
+            self.with(id, Process::run_checkpointer)?;
+        }
         self.finish_join(id)?;
         self.check_store(id)
     }

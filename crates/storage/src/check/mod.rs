@@ -26,11 +26,8 @@ use super::wal::{Inspected, Metadata, WalError, inspect};
 use super::{files, import, ownership};
 use Verdict::{Damaged, Repairable, Sound};
 use database::Database;
-use rusd_cluster::state::Cluster;
-use rusd_pb::raftpb::ConfState;
 use rusd_raft::log::LogSummary;
 use rustix::fs::FlockOperation;
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -227,7 +224,7 @@ fn check_snapshots(check: &mut Check<'_>, dir: &Path, log: &LogSummary) -> Resul
         let Snap { index, term, .. } = snap;
         let is_recorded = recorded.contains(&(index, term));
         let mut find = |verdict, text: String| check.find(verdict, &path, text);
-        match members(&snap) {
+        match snap::count_members(&snap) {
             // Its checksum is right, so a start does not pass it over.
             Err(reason) if is_recorded && index == newest_recorded => find(Damaged, reason),
             Err(reason) => damaged.push((path, reason)),
@@ -247,22 +244,6 @@ fn check_snapshots(check: &mut Check<'_>, dir: &Path, log: &LogSummary) -> Resul
     let verdict = if newest + 1 < log.first_index { Damaged } else { Repairable };
     damaged.into_iter().for_each(|(path, reason)| check.find(verdict, &path, reason));
     Ok(())
-}
-
-/// How many members a snapshot's tree has; raft's configuration beside it must name the same.
-fn members(snap: &Snap) -> std::result::Result<usize, String> {
-    let cluster = Cluster::from_json(&snap.tree)?;
-    let table: BTreeSet<u64> = cluster.members().iter().map(|member| member.id).collect();
-    let ConfState { voters, learners, .. } = &snap.conf_state;
-    let named: BTreeSet<u64> = voters.iter().chain(learners).copied().collect();
-    if table != named {
-        let ids = |ids: &BTreeSet<u64>| {
-            ids.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(", ")
-        };
-        let (table, named) = (ids(&table), ids(&named));
-        return Err(format!("its tree has the members {table}, its configuration {named}"));
-    }
-    Ok(table.len())
 }
 
 fn check_engine(

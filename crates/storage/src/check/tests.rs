@@ -5,6 +5,7 @@ use crate::import::{self, Trust};
 use crate::testing::{ID, batch, meta, open, revision_key};
 use crate::wal::Wal;
 use rusd_mvcc::backend::{Backend as _, Bucket, Op};
+use rusd_pb::raftpb::ConfState;
 use rusd_pb::raftpb::{Entry, HardState};
 use std::os::unix::fs::FileExt as _;
 

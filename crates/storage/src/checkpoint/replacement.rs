@@ -1,6 +1,6 @@
 //! A whole new database file, written under a temporary name.
 
-use super::{Checkpoint, CheckpointError, Pace, Result, TEMPORARY};
+use super::{Checkpoint, CheckpointError, Result, SyncPace, TEMPORARY};
 use crate::datadir::flock;
 use crate::engine::View;
 use crate::{files, image, ownership, space};
@@ -12,17 +12,22 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Bytes that are written before they are synced: a sync of the log that comes meanwhile waits for
-/// no more than these.
+/// Bytes that are written at a time.
 const CHUNK_BYTES: usize = 128 * 1024;
-/// The same while no client writes. The first write that comes may wait for these.
 const IDLE_SYNC_BYTES: u64 = 16 * 1024 * 1024;
-/// While a client waits for the file, the bytes of a sync are between those two, so that it takes
-/// about this long. Writes wait for one at most.
 const AWAITED_SYNC_TIME: Duration = Duration::from_millis(25);
+
+/// How much of a new file is written between two fsyncs. An fsync of the WAL may wait for as much.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SyncPolicy {
+    EveryChunk,
+    /// What the disk takes in about [`AWAITED_SYNC_TIME`].
+    ByTime,
+    /// [`IDLE_SYNC_BYTES`].
+    Rarely,
+}
 
 /// The bytes of the next sync while a client waits, if `bytes` have taken so long.
 fn awaited_sync_bytes(bytes: u64, took: Duration) -> u64 {
@@ -56,7 +61,7 @@ impl Replacement {
         of: &Checkpoint,
         view: View,
         (expected, margins): (u64, u64),
-        pace: Pace<'_>,
+        pace: SyncPace<'_>,
     ) -> Result<Replacement> {
         let (dir, txid) = (&of.dir, of.next_txid());
         let path = dir.join(TEMPORARY);
@@ -73,30 +78,29 @@ impl Replacement {
         // IMPORTANT: locked before it gets the name, so that nobody opens it in between.
         flock(&file, &path).map_err(io::Error::other).map_err(io)?;
 
-        let (mut at, mut stopped) = (FIRST_PAGE * PAGE_BYTES as u64, false);
+        let (mut at, mut policy) = (FIRST_PAGE * PAGE_BYTES as u64, Some(SyncPolicy::EveryChunk));
         let (mut synced, mut awaited_bytes) = (at, 0);
         let mut sink = |bytes: &[u8]| -> io::Result<()> {
             failpoint::io(failpoint::CHECKPOINT_WRITE)?;
             require_space(bytes.len() as u64)?;
             file.write_all_at(bytes, at)?;
             at += bytes.len() as u64;
-            let sync_bytes =
-                match [&of.is_log_idle, &of.is_awaited].map(|it| it.load(Ordering::Relaxed)) {
-                    [true, _] => IDLE_SYNC_BYTES,
-                    [_, true] => awaited_bytes,
-                    _ => 0,
-                };
+            let sync_bytes = match policy {
+                Some(SyncPolicy::Rarely) => IDLE_SYNC_BYTES,
+                Some(SyncPolicy::ByTime) => awaited_bytes,
+                _ => 0,
+            };
             if at - synced >= sync_bytes {
                 let begun = SystemClock.now();
                 file.sync_data()?;
                 awaited_bytes = awaited_sync_bytes(at - synced, SystemClock.now() - begun);
                 synced = at;
             }
-            stopped = !pace();
-            if stopped { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
+            policy = pace();
+            policy.map(drop).ok_or(io::ErrorKind::Interrupted.into())
         };
         let written = image::write(view, CHUNK_BYTES, &mut sink);
-        let plan = if stopped { return Err(CheckpointError::Stopped) } else { written? };
+        let plan = if policy.is_none() { return Err(CheckpointError::Stopped) } else { written? };
         file.write_all_at(&plan.meta_pages(txid), 0).and_then(|()| file.sync_all()).map_err(io)?;
         Ok(Replacement { file: Arc::new(file), plan, _name: name })
     }

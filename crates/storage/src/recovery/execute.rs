@@ -21,16 +21,15 @@ use rusd_state::replica::ReplicatedState;
 use std::path::Path;
 use std::sync::Arc;
 
-pub type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
+pub type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
 
-/// Opens the store and has `replay` bring it up to the commit index. If either fails, an engine
-/// that was created here is removed again.
-pub fn open_store<T>(
+/// Opens the engine and the state machine. If that finds damage, the engine is rebuilt once.
+pub fn open_store(
     dir: &mut DataDir,
-    (facts, plan): (&Facts, &Plan),
+    facts: &Facts,
+    plan: &Plan,
     options: Options,
-    replay: impl FnOnce(Machine) -> Result<T>,
-) -> Result<(Arc<Engine>, T)> {
+) -> Result<(Arc<Engine>, Machine)> {
     if plan.uses_received {
         dir.install_received(facts.snapshot.index)?;
         tracing::warn!(
@@ -40,39 +39,27 @@ pub fn open_store<T>(
     }
     dir.abandon_inaccessible_engine()?;
     dir.remove_old_engines()?;
-    let created = Some(dir.engine()).filter(|path| !path.exists());
-    open_machine(dir, facts, plan, options)
-        .and_then(|(engine, machine)| Ok((engine, replay(machine)?)))
-        .inspect_err(|_| drop(created.map(std::fs::remove_dir_all)))
-}
-
-/// Opens the state machine. If that finds damage, the engine is rebuilt once.
-fn open_machine(
-    dir: &mut DataDir,
-    facts: &Facts,
-    plan: &Plan,
-    options: Options,
-) -> Result<(Arc<Engine>, Machine)> {
-    let mut damage = String::new();
-    for _ in 0..2 {
+    let mut open = || -> Result<Result<_, BackendError>> {
         let engine = Arc::new(recover_engine(dir, facts, plan)?);
         engine.set_memtables_max(options.memory.memtables);
-        match Machine::open(engine.clone(), options) {
-            Ok(machine) if machine.position().0 < plan.required_index => {
-                Err(format!("{}: the engine is older than the log", known::NO_DATABASE))?;
-            }
-            Ok(machine) => {
-                metrics().start_used_saved_index.set(machine.reader().has_saved_index().into());
-                return Ok((engine, machine));
-            }
-            Err(error) => {
-                tracing::warn!(%error, "the engine is damaged: rebuilding it");
-                damage = error.to_string();
-                engine.give_up(&damage)?;
-            }
+        let machine = Machine::open(engine.clone(), options);
+        if let Err(error) = &machine {
+            tracing::warn!(%error, "the engine is damaged: rebuilding it");
+            engine.give_up(&error.to_string())?;
         }
+        Ok(machine.map(|machine| (engine, machine)))
+    };
+    let still_damaged =
+        |error| format!("the engine is damaged right after it was rebuilt: {error}");
+    let (engine, machine) = match open()? {
+        Ok(opened) => opened,
+        Err(_) => open()?.map_err(still_damaged)?,
+    };
+    if machine.position().0 < plan.required_index {
+        Err(format!("{}: the engine is older than the log", known::NO_DATABASE))?;
     }
-    Err(format!("the engine is damaged right after it was rebuilt: {damage}").into())
+    metrics().start_used_saved_index.set(machine.reader().has_saved_index().into());
+    Ok((engine, machine))
 }
 
 fn recover_engine(dir: &mut DataDir, facts: &Facts, plan: &Plan) -> Result<Engine> {

@@ -167,6 +167,17 @@ impl Wal {
         Self::create_sized(dir, metadata, SEGMENT_BYTES)
     }
 
+    /// As [`Wal::create`], for a member that founds a cluster. The log gets its name only with
+    /// these entries: without them the member would never have a leader. Nothing stays open.
+    pub fn found(
+        dir: &Path,
+        metadata: Metadata,
+        state: &HardState,
+        entries: &[Entry],
+    ) -> Result<(), WalError> {
+        Self::create_with(dir, metadata, SEGMENT_BYTES, Some((state, entries))).map(drop)
+    }
+
     /// Moves a new log, which has only its first segment, to a directory without one.
     pub(crate) fn move_new(self, to: &Path) -> Result<(), WalError> {
         assert_eq!(self.tail.seq, 0, "only one file can be moved atomically");
@@ -176,6 +187,16 @@ impl Wal {
     }
 
     fn create_sized(dir: &Path, metadata: Metadata, segment_bytes: u64) -> Result<Wal, WalError> {
+        Self::create_with(dir, metadata, segment_bytes, None)
+    }
+
+    /// The result does not know of `first`, and must not be written to if there is one.
+    fn create_with(
+        dir: &Path,
+        metadata: Metadata,
+        segment_bytes: u64,
+        first: Option<(&HardState, &[Entry])>,
+    ) -> Result<Wal, WalError> {
         if Self::exists(dir) {
             return Err(WalError::Exists(dir.to_owned()));
         }
@@ -194,6 +215,16 @@ impl Wal {
         crc = record::put_record(&mut buf, &mut scratch, crc, SNAPSHOT, |out| {
             record::put_snapshot(out, 0, 0);
         });
+        if let Some((state, entries)) = first {
+            for entry in entries {
+                crc = record::put_record(&mut buf, &mut scratch, crc, ENTRY, |out| {
+                    record::put_entry(out, entry);
+                });
+            }
+            crc = record::put_record(&mut buf, &mut scratch, crc, STATE, |out| {
+                record::put_state(out, state);
+            });
+        }
         file.write_all_at(&buf, 0).map_err(io(&tmp))?;
         file.sync_data().map_err(io(&tmp))?;
         let path = dir.join(segment_name(0, 0));
