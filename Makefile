@@ -9,6 +9,7 @@ N ?= 3
 NAME ?=
 ARGS ?=
 SECONDS ?= 60
+STATES ?= 500
 CRATE ?=
 PROGRAM ?=
 # PACKAGE/TEST
@@ -24,7 +25,7 @@ export RUST_TEST_THREADS
 .DEFAULT_GOAL := help
 .PHONY: help build release packages installs operations chart kubelet readme-test minimum-rust \
 	check test test-ignored unit it sim e2e diff deploy-test \
-	kill mixed chaos swap-test random-ops versus power-cut e2e-run e2e-short clients patroni kubernetes kubernetes-storage \
+	kill mixed chaos swap-test random-ops versus power-cut torn-writes e2e-run e2e-short clients patroni kubernetes kubernetes-storage \
 	incidents inspection-test bench fuzz cluster run fmt lint fix release-check upstream verify clean ci field door judge judges
 
 help: ## List the targets
@@ -111,8 +112,16 @@ random-ops: ## Random restarts, swaps, membership changes, full disks, copies an
 versus: ## The same faults on etcd and on rusd, as each kind of client sees them: SEED= SEEDS= ARGS="--faults full-disk,pause" or --pairs
 	scripts/judge.sh versus --seed $(SEED) $(if $(SEEDS),--seeds $(SEEDS)) $(ARGS)
 
-power-cut: ## Power cuts on ext4 and XFS lose no acknowledged write: SEED= ARGS="--cuts 300", as root
+power-cut: ## Power cuts on ext4 and XFS, then torn-writes, lose no acknowledged write: SEED= STATES= ARGS="--cuts 300", as root
 	scripts/judge.sh power-cut --seed $(SEED) $(ARGS)
+	$(MAKE) --no-print-directory torn-writes ARGS=
+
+torn-writes: ## rusd and etcd start on disks that kept only some unsynced sectors: SEED= STATES=500 ARGS=--help, as root
+	$(if $(RUSD_BIN),,cargo build --locked --profile quick)
+	$(if $(ETCD_BIN),,cd e2e && go build -o bin/etcd go.etcd.io/etcd/server/v3)
+	PYTHONPATH=e2e python3 -m unittest --quiet torn.test_model
+	PYTHONPATH=e2e python3 -m torn --rusd "$(or $(RUSD_BIN),$${CARGO_TARGET_DIR:-target}/quick/rusd)" \
+		--etcd "$(or $(ETCD_BIN),e2e/bin/etcd)" --seed $(SEED) --states $(STATES) $(ARGS)
 
 incidents: ## Twelve incidents under the Kubernetes workload; one command must name each cause: ARGS="--show --only hot"
 	scripts/judge.sh incidents $(ARGS)

@@ -84,6 +84,11 @@ if [[ $verb == power-cut ]]; then
   want mkfs.ext4 e2fsprogs
   want mkfs.xfs xfsprogs
 fi
+if [[ $verb == power-cut || $verb == torn-writes ]]; then
+  want python3 python3
+  want strace strace
+  want ip iproute2
+fi
 if command -v apt-get >/dev/null; then
   if ((${#packages[@]})) || ! has_rust; then apt_get update; fi
   read -ra rust <<<"$(has_rust || packaged_rust)"

@@ -123,7 +123,7 @@ var checks = slices.Concat([]check{
 	{name: "fuzzing", fromSource: true, files: crateTests, script: "make fuzz SECONDS=60"},
 	{name: "versus-etcd", files: faultFiles, script: "scripts/setup.sh versus SEEDS=200 && make versus ARGS=--pairs"},
 	{name: "random-operations", files: faultFiles, script: `scripts/setup.sh random-ops SEEDS=200 ARGS="--jobs 8"`},
-	{name: "power-cuts", files: judged("faults/powercut"), script: "scripts/setup.sh power-cut"},
+	{name: "power-cuts", files: append(judged("faults/powercut"), "e2e/torn/"), script: "scripts/setup.sh power-cut"},
 	{name: "memory-limit", files: judged("load/memory"), script: "make e2e-run NAME=memory"},
 	e2eCheck("damaged-files", "damage", "grown").with(judged("faults/filedamage differential/bboltfile")...),
 	e2eCheck("migrations", "import", "check", "upgrade").with(judged("operations/takeover differential/upgradecheck operations/upgrade")...),

@@ -165,7 +165,7 @@ func (r *runner) run(ctx context.Context, c check) {
 func (r *runner) environment(c check) (env []string) {
 	for _, variable := range os.Environ() {
 		switch name, _, _ := strings.Cut(variable, "="); name {
-		case "MAKEFLAGS", "MFLAGS", "MAKELEVEL", "ARGS", "NAME", "RUN", "SEED", "SEEDS", "BUG", "PROGRAM", "RUSD", "RUSD_BIN":
+		case "MAKEFLAGS", "MFLAGS", "MAKELEVEL", "ARGS", "NAME", "RUN", "SEED", "SEEDS", "STATES", "BUG", "PROGRAM", "RUSD", "RUSD_BIN":
 		default:
 			if !strings.HasPrefix(name, "ETCD_") {
 				env = append(env, variable)
