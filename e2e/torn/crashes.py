@@ -9,7 +9,7 @@ from pathlib import Path
 from random import Random
 
 from . import points, strace
-from .directory import read_state
+from .directory import read_state, write_state
 from .disk import Disk, DiskState
 from .replay import Replayer
 from .server import Programs, Server, running
@@ -55,19 +55,20 @@ class CrashTest:
         self.scratch = scratch
         self.disk = Disk()
         self.tally = Tally()
-        self._trace = scratch / "trace"
+        self._trace_file = scratch / "trace"
+        self._trace = strace.Trace([], [])
         self._next_position = 0
 
     def traced(self, flags: list[str]) -> AbstractContextManager[Server]:
-        return running(self.options.programs.rusd, self.root, [*flags, *self.options.flags], self._trace)
+        return running(self.options.programs.rusd, self.root, [*flags, *self.options.flags], self._trace_file)
 
     def read_trace(self) -> list[Syscall]:
         """Returns the calls of the traced process, which has ended."""
-        with self._trace.open(encoding="latin1") as lines:
-            calls = list(strace.parse(lines, self.root, self._next_position))
-        self._trace.unlink()
-        self._next_position = calls[-1].returned + 1
-        return calls
+        with self._trace_file.open(encoding="latin1") as lines:
+            self._trace = strace.parse(lines, self.root, self._next_position)
+        self._trace_file.unlink()
+        self._next_position = self._trace.calls[-1].returned + 1
+        return self._trace.calls
 
     def replay(self, calls: list[Syscall], kinds: dict[int, str], states: int, verifier: Verifier) -> None:
         """Applies `calls` to the disk. The power fails `states` times, just before one of them returns."""
@@ -85,10 +86,19 @@ class CrashTest:
         """The same for the whole trace of a member that has stopped. A few states are from after the stop."""
         after_stop = round(states * AFTER_STOP_SHARE) if re.search(self.options.only, AFTER_STOP) else 0
         self.replay(calls, kinds, states - after_stop, verifier)
-        differences = differing_paths(self.disk.cached(), read_state(self.root))
-        assert not differences, f"the model has not followed the real directory in {differences}"
+        self._compare_with_directory()
         for _ in range(after_stop):
             self._crash(AFTER_STOP, time.time(), verifier)
+
+    def _compare_with_directory(self) -> None:
+        """Checks the model itself: it must have the files that the member has left."""
+        modelled = self.disk.cached()
+        differences = differing_paths(modelled, read_state(self.root))
+        unexplained = [path for path in differences if not self._trace.is_uncertain(path)]
+        assert not unexplained, f"the model has not followed the real directory in {unexplained}"
+        if differences:
+            # The engine's threads work until the process exits. Their last calls count as not made.
+            write_state(modelled, self.root)
 
     def _crash(self, kind: str, crashed_at: float, verifier: Verifier) -> None:
         state = self.disk.crash(self.rng)

@@ -1,7 +1,7 @@
 """Runs a command under strace, and parses the successful system calls on the files below one directory."""
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -32,14 +32,28 @@ class Syscall:
     time: float
 
 
+@dataclass(frozen=True)
+class Trace:
+    # In the order in which they returned.
+    calls: list[Syscall]
+    # The text of calls during which the process exited. They may or may not have taken effect.
+    interrupted: list[str]
+
+    def is_uncertain(self, path: str) -> bool:
+        """Whether an interrupted call names a file like the one at `path`."""
+        name = re.compile(f'[/"]{re.escape(Path(path).name)}[>"]')
+        return any(name.search(call) for call in self.interrupted)
+
+
 def command_prefix(output: Path) -> list[str]:
     options = "--follow-forks --seccomp-bpf -qq -y -x -ttt -T --string-limit=99999999 --abbrev=!statx --signal=none"
     return ["strace", *options.split(), f"--trace={','.join(TRACED.split())}", f"--output={output}"]
 
 
-def parse(lines: Iterable[str], root: Path, first_position: int = 0) -> Iterator[Syscall]:
-    """Yields the calls in the order in which they returned."""
+def parse(lines: Iterable[str], root: Path, first_position: int = 0) -> Trace:
     below_root = re.compile(f'{re.escape(str(root))}[/>"]|{DESCRIPTOR_PATH}')
+    calls: list[Syscall] = []
+    interrupted: list[str] = []
     unfinished: dict[str, tuple[int, str, str]] = {}
     for position, line in enumerate(lines, first_position):
         thread, began_at, text = line.rstrip("\n").split(None, 2)
@@ -52,14 +66,16 @@ def parse(lines: Iterable[str], root: Path, first_position: int = 0) -> Iterator
             text = head + text.partition(" resumed>")[2]
         name, _, rest = text.partition("(")
         rest, escaped = split_data(rest) if "write" in name else (rest, "")
-        call = SUCCESS.fullmatch(rest)
-        if not call or not below_root.search(rest):
+        if not below_root.search(rest):
             continue
-        arguments, result, result_path, duration = call.groups("")
-        data = escaped.encode("latin1").decode("unicode_escape").encode("latin1")[: int(result)]
-        yield Syscall(
-            name, arguments, data, int(result), result_path, began, position, float(began_at) + float(duration)
-        )
+        if call := SUCCESS.fullmatch(rest):
+            arguments, result, result_path, duration = call.groups("")
+            data = escaped.encode("latin1").decode("unicode_escape").encode("latin1")[: int(result)]
+            returned_at = float(began_at) + float(duration)
+            calls.append(Syscall(name, arguments, data, int(result), result_path, began, position, returned_at))
+        elif " = ?" in rest:
+            interrupted.append(rest)
+    return Trace(calls, interrupted + [head for _, _, head in unfinished.values()])
 
 
 def split_data(text: str) -> tuple[str, str]:

@@ -26,7 +26,7 @@ def outcomes(*calls: str, path: str = "db") -> set[bytes | None]:
     # A call may begin with the number of its thread.
     lines = [call if call[0].isdigit() else f"1 0.0 {call}" for call in calls]
     lines = [line if line.endswith(strace.UNFINISHED) else f"{line} <0.1>" for line in lines]
-    for call in strace.parse(lines, Path("/disk")):
+    for call in strace.parse(lines, Path("/disk")).calls:
         replayer.apply(call)
     images = (disk.crash(Random(seed)).get(path) for seed in range(500))
     return {image.contents() if image else None for image in images}
@@ -62,6 +62,20 @@ class DiskTest(unittest.TestCase):
     def test_replay_rejects_a_call_that_it_does_not_model(self) -> None:
         with self.assertRaises(NotImplementedError):
             outcomes(OPEN, 'writev(3</disk/db>, [{iov_base="n", iov_len=1}], 1) = 1')
+
+
+class TraceTest(unittest.TestCase):
+    def test_parse_notes_the_calls_that_an_exit_interrupts(self) -> None:
+        lines = [
+            '1 0.0 rename("/disk/tmp", "/disk/current") = ?',
+            '2 0.0 write(3</disk/table>, "n", 1 <unfinished ...>',
+            '3 0.0 unlink("/disk/old" <unfinished ...>',
+            "3 0.0 <... unlink resumed>) = ?",
+        ]
+        trace = strace.parse(lines, Path("/disk"))
+        self.assertEqual(trace.calls, [])
+        uncertain = ["tmp", "current", "table", "old"]
+        self.assertEqual([path for path in [*uncertain, "db"] if trace.is_uncertain(path)], uncertain)
 
 
 class WorkloadTest(unittest.TestCase):
