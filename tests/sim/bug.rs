@@ -37,7 +37,7 @@ bugs! {
     MembersNotSecured: from(1, |it| it.churn),
         "election safety, log matching, leader completeness, members";
     /// What a user was permitted counts although users or roles have changed since.
-    PermissionsKept: from(1034, |it| it.users), "permission";
+    PermissionsKept: from(1401, |it| it.users), "permission";
     /// A snapshot for a member has no leases.
     LeasesForgotten: twice(1, 1), "leases, machine";
     /// Entries that follow a leader's snapshot do not wait until that is in place, and are lost.
@@ -63,7 +63,7 @@ bugs! {
     /// WatchHub does not learn of events that did not fit into its feed.
     SkipNotReported: twice(10, 300), "watcher";
     /// LeaseKeeper does not learn of the leases in a leader's snapshot.
-    LeasesNotRestored: from(426, |it| it.snapshots), "never expires";
+    LeasesNotRestored: from(442, |it| it.snapshots), "never expires";
     /// DiskKeeper does not repeat the notice that its disk is full.
     FullNoticeSentOnce: from(LIFECYCLE_FROM, |it| !it.churn), "full disks";
     /// A full member stays out of Raft although the others have no quorum without it.
@@ -89,7 +89,7 @@ bugs! {
     /// A leader whose write hangs transfers its leadership only if the others have committed that.
     HungLeaderStays: from(1, |it| it.calm_end), "fail";
     /// A follower whose write hangs responds to every heartbeat, which keeps a useless leader.
-    HungFollowerResponds: from(1176, |it| it.calm_end && it.founders == 5), "fail";
+    HungFollowerResponds: from(2565, |it| it.calm_end && it.founders == 5), "fail";
     /// A leader does not notice that its machine was suspended.
     SuspensionNotNoticed: any(1), "after its expiry";
 }

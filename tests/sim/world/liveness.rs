@@ -20,6 +20,9 @@ const DRAIN: u64 = super::calls::CALL_TIMEOUT + 1;
 const PROBE_INTERVAL: u64 = ELECTION_TIMEOUT / 2;
 /// The least and the most that each write of a slow disk takes: never long enough to count as hung.
 const SLOW_SAVE: (u64, u64) = (100_000, 1_000_000);
+/// The most with tight limits. A slow leader then revokes two leases per commit, instead of 256,
+/// and [`RECOVERY`] must still be enough for all of them.
+const SLOW_SAVE_WITH_TIGHT_LIMITS: u64 = 250_000;
 
 /// What stays wrong with a member outside the quorum, besides its links.
 #[derive(Clone, Copy, Debug)]
@@ -141,7 +144,8 @@ impl World {
     pub(super) fn begin_lasting_fault(&mut self, id: u64, fault: LastingFault, end: u64) {
         self.say(|| format!("{id} has {fault:?} from now on"));
         let (now, variant) = (self.now, self.chance.one_in(3));
-        let save_delay = self.chance.between(SLOW_SAVE.0, SLOW_SAVE.1);
+        let most = if self.plan.tight_limits { SLOW_SAVE_WITH_TIGHT_LIMITS } else { SLOW_SAVE.1 };
+        let save_delay = self.chance.between(SLOW_SAVE.0, most);
         let node = self.node(id);
         match fault {
             LastingFault::HungDisk => node.hung_until = end,
