@@ -22,6 +22,7 @@ var foreignFlags = []string{
 	"endpoint", "peers", "ca-file", "username", // etcdctl for the v2 API
 	"next-cluster-version-compatible", // etcd 3.4
 	"etcd-upgrade",                    // kubeadm
+	"etcd-prefix",                     // kube-apiserver
 	"no-block",                        // systemctl
 }
 
