@@ -49,6 +49,11 @@ func TestVerdict(t *testing.T) {
 		return &o
 	}
 	const passes, repeats = "passes", "repeats"
+	staleBackups := func(etcdsWriteGap, stale float64) run {
+		r := with("clientv3", check.StaleBackups, 0, stale)
+		r.etcd.Counts["clientv3"][check.WriteGap] = etcdsWriteGap
+		return r
+	}
 	for _, test := range []struct {
 		name, scenario, want string
 		runs                 []run
@@ -81,6 +86,10 @@ func TestVerdict(t *testing.T) {
 		{"backups of the only, corrupt store", "members=1; flip-database-bit", passes, []run{noBackups}},
 		{"backups beside a corrupt store", "flip-database-bit", repeats, []run{noBackups}},
 		{"stale backups of a full disk", "full-disk m2", repeats, []run{with("clientv3", check.StaleBackups, 0, 9)}},
+		{"stale backups while etcd takes no writes", "drop-one-link m2", passes, []run{staleBackups(30, 5)}},
+		{"more than one member has given", "drop-one-link m2", repeats, []run{staleBackups(30, 9)}},
+		{"stale backups while both take writes", "drop-one-link m2", repeats, []run{staleBackups(0, 5)}},
+		{"stale backups of a member with all links", "hang-fsync m2", repeats, []run{staleBackups(30, 5)}},
 		{"the snapshot for a rescue", "full-disk m2; drop-links m2", passes, []run{with("clientv3", check.StaleBackups, 0, 9)}},
 		{"the same from a rolled-back disk", "roll-back m3", passes, []run{with("clientv3", check.StaleBackups, 0, 9)}},
 		{"a failing disk that DNS hides from etcd", "fail-dns m3; fail-fsync all", passes, []run{with("grpcio", check.FailedCalls, 2, 60)}},

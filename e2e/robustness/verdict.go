@@ -67,10 +67,22 @@ func (r run) limit(f figure, s faults.Scenario) float64 {
 		// Kinds of client that abandon no leases have none to take off.
 		etcd = max(0, etcd-r.etcd.lateLeasesUnknownTo(r.rusd))
 		margin = float64(electionJitter/clients.LeaseInterval) + r.rusd.lateLeasesUnknownTo(*r.etcd)
-	case check.StaleBackups, check.FailedBackups:
+	case check.StaleBackups:
+		margin = float64(electionJitter/clients.BackupInterval) + r.backupsOfAnIsolatedMember(s)
+	case check.FailedBackups:
 		margin = float64(electionJitter / clients.BackupInterval)
 	}
 	return toleratedRatio*etcd + margin
+}
+
+// backupsOfAnIsolatedMember returns how many backups one member was asked for while only rusd's cluster took writes. A
+// member that is cut off gives what it has, on both servers, and that is stale only if the others go on.
+func (r run) backupsOfAnIsolatedMember(s faults.Scenario) float64 {
+	if !s.Has(faults.Isolating) {
+		return 0
+	}
+	seconds := r.etcd.Counts[history.AllEndpoints][check.WriteGap] - r.rusd.Counts[history.AllEndpoints][check.WriteGap]
+	return max(0, seconds) / clients.BackupInterval.Seconds() / float64(s.Model().Count(cluster.IsMember))
 }
 
 // mayLoseSessions reports whether the fault can explain why a client of rusd lost a session. Whatever etcd does, a cluster
