@@ -49,9 +49,9 @@ func TestVerdict(t *testing.T) {
 		return &o
 	}
 	const passes, repeats = "passes", "repeats"
-	staleBackups := func(etcdsWriteGap, stale float64) run {
-		r := with("clientv3", check.StaleBackups, 0, stale)
-		r.etcd.Counts["clientv3"][check.WriteGap] = etcdsWriteGap
+	lagging := func(metric check.Metric, etcdsOutage, rusd float64) run {
+		r := with("clientv3", metric, 0, rusd)
+		r.etcd.Counts["clientv3"][check.OutageTime] = etcdsOutage
 		return r
 	}
 	for _, test := range []struct {
@@ -86,10 +86,12 @@ func TestVerdict(t *testing.T) {
 		{"backups of the only, corrupt store", "members=1; flip-database-bit", passes, []run{noBackups}},
 		{"backups beside a corrupt store", "flip-database-bit", repeats, []run{noBackups}},
 		{"stale backups of a full disk", "full-disk m2", repeats, []run{with("clientv3", check.StaleBackups, 0, 9)}},
-		{"stale backups while etcd takes no writes", "drop-one-link m2", passes, []run{staleBackups(30, 5)}},
-		{"more than one member has given", "drop-one-link m2", repeats, []run{staleBackups(30, 9)}},
-		{"stale backups while both take writes", "drop-one-link m2", repeats, []run{staleBackups(0, 5)}},
-		{"stale backups of a member with all links", "hang-fsync m2", repeats, []run{staleBackups(30, 5)}},
+		{"stale backups while etcd takes no writes", "drop-one-link m2", passes, []run{lagging(check.StaleBackups, 30, 5)}},
+		{"more than one member has given", "drop-one-link m2", repeats, []run{lagging(check.StaleBackups, 30, 9)}},
+		{"stale backups while both take writes", "drop-one-link m2", repeats, []run{lagging(check.StaleBackups, 0, 5)}},
+		{"stale backups of a member with all links", "hang-fsync m2", repeats, []run{lagging(check.StaleBackups, 30, 5)}},
+		{"a silent watch while etcd takes no writes", "drop-one-link m2", passes, []run{lagging(check.WatchSilence, 20, 21)}},
+		{"silent for longer than that", "drop-one-link m2", repeats, []run{lagging(check.WatchSilence, 20, 25)}},
 		{"the snapshot for a rescue", "full-disk m2; drop-links m2", passes, []run{with("clientv3", check.StaleBackups, 0, 9)}},
 		{"the same from a rolled-back disk", "roll-back m3", passes, []run{with("clientv3", check.StaleBackups, 0, 9)}},
 		{"a failing disk that DNS hides from etcd", "fail-dns m3; fail-fsync all", passes, []run{with("grpcio", check.FailedCalls, 2, 60)}},

@@ -57,8 +57,10 @@ func (r run) limit(f figure, s faults.Scenario) float64 {
 		if r.etcd.Counts[check.AnyClient][f.metric] > 0 {
 			return math.Inf(1)
 		}
-	case check.WriteGap, check.WatchSilence:
+	case check.WriteGap:
 		margin = electionJitter.Seconds()
+	case check.WatchSilence:
+		margin = electionJitter.Seconds() + r.isolatedLagSeconds(s)
 	case check.FailedCalls:
 		// The calls of one second, which may be in flight when a member fails.
 		margin = float64(max(1, s.Load().Callers)) / s.Load().Pause.Seconds()
@@ -68,21 +70,22 @@ func (r run) limit(f figure, s faults.Scenario) float64 {
 		etcd = max(0, etcd-r.etcd.lateLeasesUnknownTo(r.rusd))
 		margin = float64(electionJitter/clients.LeaseInterval) + r.rusd.lateLeasesUnknownTo(*r.etcd)
 	case check.StaleBackups:
-		margin = float64(electionJitter/clients.BackupInterval) + r.backupsOfAnIsolatedMember(s)
+		// The members take turns.
+		perMember := clients.BackupInterval.Seconds() * float64(s.Model().Count(cluster.IsMember))
+		margin = float64(electionJitter/clients.BackupInterval) + r.isolatedLagSeconds(s)/perMember
 	case check.FailedBackups:
 		margin = float64(electionJitter / clients.BackupInterval)
 	}
 	return toleratedRatio*etcd + margin
 }
 
-// backupsOfAnIsolatedMember returns how many backups one member was asked for while only rusd's cluster took writes. A
-// member that is cut off gives what it has, on both servers, and that is stale only if the others go on.
-func (r run) backupsOfAnIsolatedMember(s faults.Scenario) float64 {
+// isolatedLagSeconds returns for how much longer rusd's cluster took writes than etcd's, if the scenario cuts a member off.
+// On both servers that member's watchers and backups then stand still, which counts only while the others go on.
+func (r run) isolatedLagSeconds(s faults.Scenario) float64 {
 	if !s.Has(faults.Isolating) {
 		return 0
 	}
-	seconds := r.etcd.Counts[history.AllEndpoints][check.WriteGap] - r.rusd.Counts[history.AllEndpoints][check.WriteGap]
-	return max(0, seconds) / clients.BackupInterval.Seconds() / float64(s.Model().Count(cluster.IsMember))
+	return max(0, r.etcd.Counts[history.AllEndpoints][check.OutageTime]-r.rusd.Counts[history.AllEndpoints][check.OutageTime])
 }
 
 // mayLoseSessions reports whether the fault can explain why a client of rusd lost a session. Whatever etcd does, a cluster

@@ -29,6 +29,9 @@ const (
 // FailedLocks is the part of FailedCalls that were calls of Lock.
 const FailedLocks Metric = "Failed Locks"
 
+// OutageTime is the sum of the long gaps between all clients' writes. It is counted for history.AllEndpoints.
+const OutageTime Metric = "Time without writes, s"
+
 // These show how much the checkers had to go on.
 const (
 	allCalls       Metric = "Calls"
@@ -136,6 +139,9 @@ func (c *checker) writeGaps(client string) (gaps []period) {
 func (c *checker) measureWatches() {
 	const shortestOutage = 2 * time.Second
 	outages := slices.DeleteFunc(c.writeGaps(AnyClient), func(gap period) bool { return gap.until-gap.from <= shortestOutage })
+	for _, outage := range outages {
+		c.counts.Add(history.AllEndpoints, OutageTime, (outage.until - outage.from).Seconds())
+	}
 	for _, w := range c.Watches {
 		if w.Client == "" {
 			continue
