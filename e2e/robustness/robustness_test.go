@@ -54,6 +54,10 @@ func TestVerdict(t *testing.T) {
 		r.etcd.Counts["clientv3"][check.OutageTime] = etcdsOutage
 		return r
 	}
+	slowCommits := lagging(check.StaleBackups, 31, 5)
+	slowCommits.etcd.Counts["clientv3"][check.WriteGap] = 31
+	slowCommits.rusd.Counts["clientv3"][check.WriteGap] = 5
+	slowCommits.rusd.Counts["clientv3"][check.OutageTime] = 31
 	for _, test := range []struct {
 		name, scenario, want string
 		runs                 []run
@@ -87,6 +91,7 @@ func TestVerdict(t *testing.T) {
 		{"backups beside a corrupt store", "flip-database-bit", repeats, []run{noBackups}},
 		{"stale backups of a full disk", "full-disk m2", repeats, []run{with("clientv3", check.StaleBackups, 0, 9)}},
 		{"stale backups while etcd takes no writes", "drop-one-link m2", passes, []run{lagging(check.StaleBackups, 30, 5)}},
+		{"the same while each of rusd's takes seconds", "drop-one-link m2", passes, []run{slowCommits}},
 		{"more than one member has given", "drop-one-link m2", repeats, []run{lagging(check.StaleBackups, 30, 9)}},
 		{"stale backups while both take writes", "drop-one-link m2", repeats, []run{lagging(check.StaleBackups, 0, 5)}},
 		{"stale backups of a member with all links", "hang-fsync m2", repeats, []run{lagging(check.StaleBackups, 30, 5)}},

@@ -85,7 +85,9 @@ func (r run) isolatedLagSeconds(s faults.Scenario) float64 {
 	if !s.Has(faults.Isolating) {
 		return 0
 	}
-	return max(0, r.etcd.Counts[history.AllEndpoints][check.OutageTime]-r.rusd.Counts[history.AllEndpoints][check.OutageTime])
+	etcd, rusd := r.etcd.Counts[history.AllEndpoints], r.rusd.Counts[history.AllEndpoints]
+	// The longest gap misses several outages. The sum misses writes that all succeed, but take seconds each.
+	return max(0, etcd[check.WriteGap]-rusd[check.WriteGap], etcd[check.OutageTime]-rusd[check.OutageTime])
 }
 
 // mayLoseSessions reports whether the fault can explain why a client of rusd lost a session. Whatever etcd does, a cluster
