@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"rusd/e2e/bench/lowerbound"
@@ -63,6 +64,11 @@ func kubernetesRows(nodes, seconds int) []row {
 		r.delays = delays
 		return r
 	}
+	as138 := func(r row) row {
+		r.name = strings.Replace(r.name, "Kubernetes", "Kubernetes 1.38", 1)
+		r.kubernetes.Traffic, r.asked = k8s.Traffic138, true
+		return r
+	}
 	cpu, written := goal{"", cpuPerThousand, 0.4, ofEtcd}, goal{"", devicePerThousand, 1, ofEtcd}
 	return []row{
 		newRow(pacedName(nodes), 3, k8s.Config{Nodes: nodes, Pods: usualPods}, goal{"", cpuPerThousand, 0.5, ofEtcd}, written,
@@ -78,6 +84,9 @@ func kubernetesRows(nodes, seconds int) []row {
 		newRow(unpacedSingle, 1, unpaced(usualPods), goal{"", cpuPerThousand, 1.0 / 6, ofEtcd}),
 		// The same cost as with fewer pods, within the noise of a run.
 		newRow(unpacedLarge, 1, unpaced(150_000), goal{"", cpuPerThousand, 1.1, unpacedSingle}),
+		as138(newRow(pacedName(nodes), 3, k8s.Config{Nodes: nodes, Pods: usualPods})),
+		as138(delayed(regionDelays)),
+		as138(newRow(unpacedSingle, 1, unpaced(usualPods))),
 	}
 }
 

@@ -57,7 +57,7 @@ func rowsOf(o options) []row {
 	noSlower := goal{"", p50, 1, ofEtcd}
 	// A hundred keys are loaded with each entry. So the log is let go of as if they had come one by one.
 	shortLog := []string{"--snapshot-count", "1000"}
-	return slices.Concat(kubernetesRows(o.nodes, o.seconds), overheadRows(o.nodes, o.seconds), memoryRows(o.nodes, o.seconds), []row{
+	return slices.Concat(kubernetesRows(o.nodes, o.seconds), overheadRows(o.nodes, o.seconds), memoryRows(o.nodes, o.seconds), apiServerRows(o.seconds), []row{
 		{name: "put, 1 client", clients: 1, total: 500, turns: 30, args: putArgs("put"),
 			goals: []goal{{"", requestsPerSecond, 1.6, ofEtcd}, {"", cpuPerThousand, 0.3, ofEtcd}}},
 		{name: "put, 1 client, values of 3,000 bytes", clients: 1, total: 500, turns: 10, args: append(putArgs("put"), "--val-size=3000")},

@@ -97,7 +97,8 @@ func suiteChecks(minor string) []check {
 
 // benchmarkCheck measures some cases of the benchmark page beside etcd.
 func benchmarkCheck(name, options string) check {
-	return check{name: name, benchmarks: true, files: []string{"e2e/bench/", "scripts/bench.sh"}, script: fmt.Sprintf(`scripts/bench.sh --full %s --seconds 30 --kills 5 --page "$OUT/%s" \
+	files := append(judged("operations/kubernetes operations/history"), "e2e/bench/", "scripts/bench.sh")
+	return check{name: name, benchmarks: true, files: files, script: fmt.Sprintf(`scripts/bench.sh --full %s --seconds 30 --kills 5 --page "$OUT/%s" \
   --binary "$PROGRAM" --commit "${COMMIT:0:10}" --build "make packages"`, options, name)}
 }
 

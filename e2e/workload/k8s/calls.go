@@ -62,7 +62,10 @@ func (l *Load) newCaller() *caller {
 	c := &caller{load: l}
 	c.compare = pb.Compare{Target: pb.Compare_MOD, Result: pb.Compare_EQUAL, TargetUnion: &c.modRevision}
 	c.putOp = harness.Op(&c.put)
-	c.txn = pb.TxnRequest{Compare: []*pb.Compare{&c.compare}, Success: []*pb.RequestOp{nil}, Failure: []*pb.RequestOp{harness.Op(&c.get)}}
+	c.txn = pb.TxnRequest{Compare: []*pb.Compare{&c.compare}, Success: []*pb.RequestOp{nil}}
+	if l.config.Traffic == Traffic137 {
+		c.txn.Failure = []*pb.RequestOp{harness.Op(&c.get)}
+	}
 	return c
 }
 
@@ -72,7 +75,7 @@ func (c *caller) setKey(r *resource, id int) []byte {
 	return key
 }
 
-// compareAndSwap sends "If mod_revision == r Then op Else Get" for the current key, and returns the new revision.
+// compareAndSwap sends "If mod_revision == r Then op" for the current key, and returns the new revision.
 func (c *caller) compareAndSwap(ctx context.Context, conn *grpc.ClientConn, modRevision int64, op *pb.RequestOp) (int64, error) {
 	c.modRevision.ModRevision, c.txn.Success[0] = modRevision, op
 	var resp pb.TxnResponse
@@ -82,8 +85,12 @@ func (c *caller) compareAndSwap(ctx context.Context, conn *grpc.ClientConn, modR
 	}
 	if retried && !resp.Succeeded && op == c.putOp {
 		// The attempt that timed out may have been applied.
-		if found := resp.Responses[0].GetResponseRange().Kvs; len(found) == 1 && bytes.Equal(found[0].Value, c.put.Value) {
-			return found[0].ModRevision, nil
+		var found pb.RangeResponse
+		if _, err := c.load.invoke(ctx, conn, "/etcdserverpb.KV/Range", &c.get, &found); err != nil {
+			return 0, fmt.Errorf("read of %q: %w", c.get.Key, err)
+		}
+		if len(found.Kvs) == 1 && bytes.Equal(found.Kvs[0].Value, c.put.Value) {
+			return found.Kvs[0].ModRevision, nil
 		}
 	}
 	if !resp.Succeeded {
@@ -162,6 +169,30 @@ func (c *caller) deletePod(ctx context.Context, conn *grpc.ClientConn, id int) e
 func (c *caller) read(ctx context.Context, conn *grpc.ClientConn) error {
 	id, pod := c.load.lockRandomPod()
 	defer pod.Unlock()
+	return c.readPod(ctx, conn, id, pod.objectState)
+}
+
+// readCached is a consistent get or list from the watch cache: it reads the store's revision, and waits until the watch
+// has reached it. The cache must then have the last acknowledged write of a random pod.
+func (c *caller) readCached(ctx context.Context, by *client) error {
+	id, pod := c.load.lockRandomPod()
+	defer pod.Unlock()
+	var resp pb.RangeResponse
+	if _, err := c.load.invoke(ctx, by.conn, "/etcdserverpb.KV/Range", &pb.RangeRequest{Key: []byte(pods.prefix), Limit: 1}, &resp); err != nil {
+		return fmt.Errorf("read of the revision: %w", err)
+	}
+	waiting, cancel := context.WithTimeout(ctx, cacheWaitLimit)
+	defer cancel()
+	if !by.podWatcher.await(waiting, resp.Header.Revision) {
+		return c.readPod(ctx, by.conn, id, pod.objectState)
+	}
+	if cached := by.podWatcher.states[id]; cached != pod.objectState {
+		return fmt.Errorf("a watch at revision %d has %q at %+v, want %+v", resp.Header.Revision, pods.appendKey(nil, id), cached, pod.objectState)
+	}
+	return nil
+}
+
+func (c *caller) readPod(ctx context.Context, conn *grpc.ClientConn, id int, want objectState) error {
 	key := c.setKey(pods, id)
 	var resp pb.RangeResponse
 	if _, err := c.load.invoke(ctx, conn, "/etcdserverpb.KV/Range", &c.get, &resp); err != nil {
@@ -170,7 +201,7 @@ func (c *caller) read(ctx context.Context, conn *grpc.ClientConn) error {
 	if len(resp.Kvs) != 1 {
 		return fmt.Errorf("a read of %q returned %d keys", key, len(resp.Kvs))
 	}
-	return pods.verify(resp.Kvs[0], id, pod.objectState)
+	return pods.verify(resp.Kvs[0], id, want)
 }
 
 func (c *caller) listNamespace(ctx context.Context, conn *grpc.ClientConn) error {

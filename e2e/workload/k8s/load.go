@@ -2,7 +2,7 @@
 //
 // Each node renews its lease object every 10 s. For every ten renewals there are two pod updates, two new events and
 // two reads, of which one in 50 lists a namespace. Three clients stand for the API servers; each watches all leases
-// and pods.
+// and pods. Traffic says how the calls differ between releases.
 package k8s
 
 import (
@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -60,6 +61,7 @@ func ClusterOptions(binary string, members int, flags ...string) harness.Opts {
 // Config sizes the workload.
 type Config struct {
 	Nodes, Pods int
+	Traffic     Traffic
 	// MaxPods is the limit for ResizePods. The default is Pods.
 	MaxPods int
 	// UnpacedCallers, if not zero, replaces the schedule with this many callers that never pause.
@@ -106,15 +108,20 @@ type objectSet struct {
 	writes atomic.Int64
 }
 
+// A client stands for one API server.
+type client struct {
+	conn       *grpc.ClientConn
+	memberName string
+	podWatcher *watcher
+}
+
 // A Load is the workload's clients on one cluster. The first error of any call or watcher ends it.
 type Load struct {
-	config Config
-	ctx    context.Context
-	fail   context.CancelCauseFunc
-	conns  [apiServers]*grpc.ClientConn
-	// memberNames has the member of each connection.
-	memberNames [apiServers]string
-	watchers    []*watcher
+	config   Config
+	ctx      context.Context
+	fail     context.CancelCauseFunc
+	clients  [apiServers]client
+	watchers []*watcher
 
 	leases, pods *objectSet
 	// livePods is the number of pods, from 0 up, that calls may choose.
@@ -141,23 +148,36 @@ func Start(members []*harness.Node, config Config) *Load {
 	l.leases.preload(members[0], config.Nodes)
 	l.pods.preload(members[0], config.Pods)
 	revision := step.Get(members[0].Revision())
-	for i := range l.conns {
-		member := members[i%len(members)]
-		l.conns[i], l.memberNames[i] = member.Dial(), member.Name
-		for _, set := range []*objectSet{l.leases, l.pods} {
-			w := newWatcher(set, revision)
-			l.watchers = append(l.watchers, w)
-			stream := w.open(l.ctx, l.conns[i])
-			go func() {
-				var err error
-				for err == nil {
-					err = stream.RecvMsg(w)
-				}
-				l.fail(fmt.Errorf("client %d's watch of %s: %w", i, set.prefix, err))
-			}()
-		}
+	for i := range l.clients {
+		member, c := members[i%len(members)], &l.clients[i]
+		c.conn, c.memberName = member.Dial(), member.Name
+		l.watch(c, l.leases, revision)
+		c.podWatcher = l.watch(c, l.pods, revision)
 	}
 	return l
+}
+
+// watch follows a resource from a revision on, until the load ends.
+func (l *Load) watch(c *client, set *objectSet, revision int64) *watcher {
+	w := newWatcher(set, revision, l.config.Traffic)
+	l.watchers = append(l.watchers, w)
+	stream := w.open(l.ctx, c.conn)
+	fail := func(err error) { l.fail(fmt.Errorf("watch of %s at %s: %w", set.prefix, c.memberName, err)) }
+	go func() {
+		var err error
+		for err == nil {
+			err = stream.RecvMsg(w)
+		}
+		fail(err)
+	}()
+	request := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
+	go func() {
+		// After io.EOF the receiver reports why the stream ended.
+		if err := w.requestWhileAwaited(l.ctx, func() error { return stream.SendMsg(request) }); !errors.Is(err, io.EOF) {
+			fail(err)
+		}
+	}()
+	return w
 }
 
 // preload creates the first count objects, many to a transaction.
@@ -179,8 +199,8 @@ func (s *objectSet) preload(member *harness.Node, count int) {
 // Close ends the watches, and a Run that is in progress.
 func (l *Load) Close() {
 	l.fail(context.Canceled)
-	for _, conn := range l.conns {
-		conn.Close()
+	for _, c := range l.clients {
+		c.conn.Close()
 	}
 }
 
@@ -238,8 +258,9 @@ func (l *Load) Run(duration time.Duration, background ...func(context.Context)) 
 				if kind == read && l.reads.Add(1)%readsPerList == 0 {
 					kind = list
 				}
-				call := SlowCall{Start: due, Member: l.memberNames[number%apiServers], Queued: time.Since(due)}
-				step.Must(c.call(ctx, l.conns[number%apiServers], kind))
+				by := &l.clients[number%apiServers]
+				call := SlowCall{Start: due, Member: by.memberName, Queued: time.Since(due)}
+				step.Must(c.call(ctx, by, kind))
 				call.Latency = time.Since(due)
 				latencies[i].record(kind, call, l.config.SlowCallThreshold)
 			}
@@ -253,8 +274,11 @@ func (l *Load) Run(duration time.Duration, background ...func(context.Context)) 
 	return stats
 }
 
-func (c *caller) call(ctx context.Context, conn *grpc.ClientConn, kind callKind) error {
-	switch kind {
+func (c *caller) call(ctx context.Context, by *client, kind callKind) error {
+	if c.load.config.Traffic == Traffic138 && (kind == read || kind == list) {
+		return c.readCached(ctx, by)
+	}
+	switch conn := by.conn; kind {
 	case renewal:
 		return c.renewLease(ctx, conn)
 	case podUpdate:
@@ -303,7 +327,7 @@ func sleep(ctx context.Context, duration time.Duration) bool {
 }
 
 func (l *Load) grantEventLease(ctx context.Context) {
-	resp, err := pb.NewLeaseClient(l.conns[0]).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: int64(l.config.EventTTL.Seconds())})
+	resp, err := pb.NewLeaseClient(l.clients[0].conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: int64(l.config.EventTTL.Seconds())})
 	step.Mustf(cmp.Or(context.Cause(l.ctx), err), "grant of the events' lease")
 	l.eventLease.Store(resp.ID)
 }
@@ -321,7 +345,7 @@ func (l *Load) compactRegularly(ctx, running context.Context) (compactions int) 
 		}
 		if revision > l.compactedRevision {
 			retried, err := l.retry(func() error {
-				_, err := pb.NewKVClient(l.conns[0]).Compact(ctx, &pb.CompactionRequest{Revision: revision})
+				_, err := pb.NewKVClient(l.clients[0].conn).Compact(ctx, &pb.CompactionRequest{Revision: revision})
 				return err
 			})
 			if !retried || !errors.Is(rpctypes.Error(err), rpctypes.ErrCompacted) {
@@ -363,7 +387,7 @@ func (l *Load) ResizePods(count int, duration time.Duration) {
 		// Other calls choose only among the pods that this batch leaves alone.
 		l.livePods.Store(int64(first))
 		ctx, cancel := context.WithTimeout(l.ctx, drainTimeout)
-		harness.Parallel(batch, end-first, func(i int) { step.Must(change(callers[i], ctx, l.conns[i%apiServers], first+i)) })
+		harness.Parallel(batch, end-first, func(i int) { step.Must(change(callers[i], ctx, l.clients[i%apiServers].conn, first+i)) })
 		cancel()
 		live = next
 		l.livePods.Store(int64(live))

@@ -17,22 +17,26 @@ import (
 
 // A watcher is one API server's watch of one resource. It verifies each event against the one before it for that key.
 type watcher struct {
-	set    *objectSet
-	states []objectState
-	// revision is that of the last event or progress notification.
-	revision atomic.Int64
+	*watchProgress
+	set *objectSet
+	// withPrevious is whether the watch asks for previous values.
+	withPrevious bool
+	// states is the watch cache.
+	states   []objectState
 	received atomic.Int64
 
 	// Decoding reuses these buffers.
 	kv, prevKV mvccpb.KeyValue
 }
 
-func newWatcher(set *objectSet, revision int64) *watcher {
-	w := &watcher{set: set, states: make([]objectState, len(set.objects))}
+func newWatcher(set *objectSet, revision int64, traffic Traffic) *watcher {
+	w := &watcher{
+		watchProgress: newWatchProgress(revision), set: set, withPrevious: traffic == Traffic137,
+		states: make([]objectState, len(set.objects)),
+	}
 	for id := range set.objects {
 		w.states[id] = set.objects[id].objectState
 	}
-	w.revision.Store(revision)
 	return w
 }
 
@@ -41,7 +45,7 @@ func (w *watcher) open(ctx context.Context, conn *grpc.ClientConn) grpc.ClientSt
 	stream := step.Get(pb.NewWatchClient(conn).Watch(ctx, callOptions...))
 	prefix := []byte(w.set.prefix)
 	step.Must(stream.Send(harness.CreateWatch(&pb.WatchCreateRequest{
-		Key: prefix, RangeEnd: harness.PrefixEnd(prefix), StartRevision: w.revision.Load() + 1, PrevKv: true, ProgressNotify: true,
+		Key: prefix, RangeEnd: harness.PrefixEnd(prefix), StartRevision: w.revision.Load() + 1, PrevKv: w.withPrevious, ProgressNotify: true,
 	})))
 	if resp := step.Get(stream.Recv()); !resp.Created || resp.Canceled {
 		step.Failf("the watch of %s was not created: %v", prefix, resp)
@@ -55,6 +59,7 @@ const eventsTag = 11<<3 | 2
 // Unmarshal verifies an encoded WatchResponse. It decodes the events one at a time into the same buffers, because
 // allocating their values would be the generator's largest cost.
 func (w *watcher) Unmarshal(data []byte) error {
+	defer w.wake()
 	receivedBefore := w.received.Load()
 	for rest := data; len(rest) > 0; {
 		tag, payload, next, err := cutField(rest)
@@ -119,12 +124,12 @@ func (w *watcher) apply(event *mvccpb.Event) error {
 		return fmt.Errorf("out of order after revision %d", w.revision.Load())
 	}
 	previous, next := w.states[id], objectState{}
-	if previous != (objectState{}) {
+	if w.withPrevious && previous != (objectState{}) {
 		if err := w.set.verify(event.PrevKv, id, previous); err != nil {
 			return fmt.Errorf("previous value: %w", err)
 		}
 	} else if len(event.PrevKv.Key) > 0 {
-		return errors.New("a new key has a previous value")
+		return errors.New("a previous value of a new key, or one that was not requested")
 	}
 	if event.Type == mvccpb.PUT {
 		next = objectState{revision, previous.version + 1}

@@ -35,7 +35,7 @@ func TestWatcherVerifiesEvents(t *testing.T) {
 	} {
 		set := &objectSet{resource: pods, objects: make([]object, 3)}
 		set.objects[0].objectState, set.objects[2].objectState = objectState{10, 1}, objectState{10, 1}
-		w := newWatcher(set, 10)
+		w := newWatcher(set, 10, Traffic137)
 		set.objects[0].objectState, set.objects[1].objectState, set.objects[2].objectState = objectState{13, 3}, objectState{12, 1}, objectState{}
 		set.writes.Store(4)
 		events := c.corrupt([]*mvccpb.Event{
@@ -54,12 +54,27 @@ func TestWatcherVerifiesEvents(t *testing.T) {
 	}
 }
 
+func TestWatcherWithoutPreviousValuesStillNoticesALostEvent(t *testing.T) {
+	for want, event := range map[string]*mvccpb.Event{
+		"":              {Kv: pod(0, 11, 2)},
+		"version:2":     {Kv: pod(0, 12, 3)},
+		"not requested": {Kv: pod(0, 11, 2), PrevKv: pod(0, 10, 1)},
+	} {
+		set := &objectSet{resource: pods, objects: []object{{objectState: objectState{10, 1}}}}
+		response := &pb.WatchResponse{Events: []*mvccpb.Event{event}}
+		err := newWatcher(set, 10, Traffic138).Unmarshal(step.Get(response.Marshal()))
+		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
 func TestWatcherVerifiesResponsesWithoutEvents(t *testing.T) {
 	for _, c := range []struct {
 		revision     int64
 		canceled, ok bool
 	}{{12, false, true}, {9, false, false}, {12, true, false}} {
-		w := newWatcher(&objectSet{resource: pods}, 10)
+		w := newWatcher(&objectSet{resource: pods}, 10, Traffic137)
 		err := w.Unmarshal(step.Get((&pb.WatchResponse{Header: &pb.ResponseHeader{Revision: c.revision}, Canceled: c.canceled}).Marshal()))
 		if (err == nil) != c.ok {
 			t.Errorf("%+v: %v", c, err)

@@ -27,6 +27,7 @@ func runLoad(f *harness.Flags) {
 	members := f.Int("members", 3, "members")
 	f.IntVar(&config.Nodes, "nodes", 5000, "Kubernetes nodes; 5,000 make 800 calls a second")
 	f.IntVar(&config.Pods, "pods", 30_000, "pods of 6 KiB")
+	f.Var(&config.Traffic, "traffic", "the release of Kubernetes whose calls are sent: 1.37, the default, or 1.38")
 	seconds := f.Int("seconds", 60, "length of the measured phase")
 	unpaced := f.Bool("unpaced", false, "send calls without pauses")
 	callers := f.Int("callers", k8s.DefaultCallers, "concurrent calls with --unpaced")
