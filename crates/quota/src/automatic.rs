@@ -1,9 +1,9 @@
 //! The limits of `--prefix-quota-auto`.
 //!
-//! Growth is measured from when the store passes a threshold. From there a prefix may take a
-//! quarter of what is free below a ceiling, and the others keep the rest. So any number of prefixes
-//! stays below the ceiling. This is the dynamic threshold of shared switch buffers (Choudhury and
-//! Hahne, 1998).
+//! Growth is measured from when the store passes a threshold. From there each prefix may take a
+//! quarter of what was free below a ceiling, but at most half of what the others leave. So any
+//! number of prefixes stays below the ceiling. This is the dynamic threshold of shared switch
+//! buffers (Choudhury and Hahne, 1998).
 //!
 //! The limit depends on a prefix only by its growth, and falls with that. So a prefix that has not
 //! grown is the last to be refused, whatever its size.
@@ -66,6 +66,8 @@ pub(crate) struct Automatic {
     /// The size in use beside the rows of keys: etcd's leases, users and members.
     overhead: i64,
     file: i64,
+    /// What was free below the ceiling when measuring began, less the growth that was excused.
+    free_at_start: i64,
     /// By how much prefixes have beaten their records since growth last faded.
     gained: i64,
     /// The table still has what a compaction has freed, or is of another store. Until it is
@@ -75,8 +77,15 @@ pub(crate) struct Automatic {
 
 impl Automatic {
     pub fn new(quota: i64) -> Automatic {
-        let pressure = Pressure::None;
-        Automatic { quota, pressure, overhead: 0, file: 0, gained: 0, is_stale: false }
+        Automatic {
+            quota,
+            pressure: Pressure::None,
+            overhead: 0,
+            file: 0,
+            free_at_start: 0,
+            gained: 0,
+            is_stale: false,
+        }
     }
 
     fn percent(&self, percent: i64) -> i64 {
@@ -102,11 +111,15 @@ impl Automatic {
     fn room(&self, table: &UsageTable, growth: i64, more: i64, creates: bool) -> i64 {
         let level = self.level(table) + more;
         let below_threshold = self.percent(CREATE_PERCENT) - level;
-        let growth = if self.pressure == Pressure::Level { growth } else { -below_threshold };
-        let free = self.percent(CEILING_PERCENT) - level;
+        let (growth, free_at_start) = match self.pressure {
+            Pressure::Level => (growth, self.free_at_start),
+            Pressure::None | Pressure::File => (-below_threshold, 0),
+        };
+        let left_by_others = self.percent(CEILING_PERCENT) - level + growth;
         // With a quarter, a prefix that is at the threshold for updates stays below 88% after a
-        // restart has erased its growth. A write adds to the growth, and takes from what is free.
-        let share = (free + growth) / 4 - growth;
+        // restart has erased its growth. It is of the space at the start, or a culprit would cut
+        // the share in which other clients keep their old revisions until the next compaction.
+        let share = (free_at_start.max(left_by_others) / 4).min(left_by_others / 2) - growth;
         if creates { share } else { share.max(self.percent(UPDATE_PERCENT) - level) }
     }
 

@@ -161,6 +161,19 @@ fn the_prefix_that_grows_is_refused_and_not_the_largest() {
 }
 
 #[test]
+fn clients_that_begin_beside_a_culprit_have_room_for_their_old_revisions() {
+    let mut member = Member::automatic();
+    member.until_refused(|it| it.create(REPORTS));
+    // Pods grow by 2.6% and the others by 3.9%, before the first compaction.
+    for number in 0..26 {
+        member.create(PODS).unwrap();
+        member.delete(PODS, "/registry/pods/e");
+        (0..15).for_each(|_| member.put(&format!("/registry/r{}/k", number % 3), 9000).unwrap());
+        assert!(member.create(REPORTS).is_err());
+    }
+}
+
+#[test]
 fn a_prefix_that_stopped_at_its_limit_is_excused_when_another_grows() {
     let mut member = Member::automatic();
     member.until_refused(|it| it.create(PODS));
@@ -174,7 +187,7 @@ fn culprits_that_take_turns_do_not_excuse_each_other_up_to_the_ceiling() {
     for prefix in [REPORTS, "/a/", "/b/"].repeat(20) {
         member.until_refused(|it| it.create(prefix));
     }
-    assert!(member.percent_full() <= 91, "{}", member.percent_full());
+    assert!(member.percent_full() <= 93, "{}", member.percent_full());
     (0..8).for_each(|_| member.create(PODS).unwrap());
 }
 

@@ -41,6 +41,7 @@ impl Automatic {
             if !std::mem::take(&mut account.is_growing) {
                 let excused = gained.min(account.growth());
                 account.baseline += excused;
+                self.free_at_start -= excused;
                 // Using that up sets no record, or culprits would excuse each other in turns.
                 account.record += excused;
             }
@@ -97,6 +98,7 @@ impl Automatic {
             account.baseline = account.size() + (account.regrowth() as f64 * part) as i64;
             (account.record, account.is_growing) = (account.baseline, false);
         });
+        self.free_at_start = self.percent(CEILING_PERCENT) - self.level(table);
         self.gained = 0;
     }
 
