@@ -13,8 +13,12 @@ import (
 	"rusd/e2e/robustness/history"
 )
 
-// orderTimeout bounds the search for an order of the calls to one key or object.
-const orderTimeout = time.Minute
+const (
+	// orderTimeout bounds the search for an order of the calls to one object, or to all keys together.
+	orderTimeout = time.Minute
+	// orderTimeoutMin is what each key gets once that has passed. Nearly all take a few milliseconds.
+	orderTimeoutMin = 2 * time.Second
+)
 
 // never is the time at which a call without a response returns.
 const never history.Instant = math.MaxInt64
@@ -34,8 +38,9 @@ func (c *checker) checkKeys() {
 	for _, op := range ops {
 		byKey[op.Key] = append(byKey[op.Key], porcupine.Operation{Input: op, Call: int64(op.Sent), Return: int64(op.Returned)})
 	}
+	deadline := time.Now().Add(orderTimeout)
 	for key, calls := range byKey {
-		switch porcupine.CheckOperationsTimeout(registerModel, calls, orderTimeout) {
+		switch porcupine.CheckOperationsTimeout(registerModel, calls, max(time.Until(deadline), orderTimeoutMin)) {
 		case porcupine.Illegal:
 			c.violate(history.NotLinearizable, "the %d calls to %s are not linearizable", len(calls), key)
 		case porcupine.Unknown:

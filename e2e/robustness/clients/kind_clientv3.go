@@ -73,16 +73,23 @@ func (c goClient) send(ctx context.Context, request proto.Message) (proto.Messag
 }
 
 func (c goClient) watch(ctx context.Context, request *pb.WatchCreateRequest, receive func(*pb.WatchResponse)) (err error) {
+	wasCreated := false
 	for r := range c.Watch(ctx, string(request.Key), clientv3.WithPrefix(), clientv3.WithRev(request.StartRevision), clientv3.WithCreatedNotify()) {
 		response := &pb.WatchResponse{Created: r.Created, CompactRevision: r.CompactRevision}
 		for _, e := range r.Events {
 			response.Events = append(response.Events, (*mvccpb.Event)(e))
 		}
 		receive(response)
-		err = r.Err()
+		err, wasCreated = r.Err(), wasCreated || r.Created && !r.Canceled
 	}
-	// A client that requires a leader expects these errors, the second from its login. Any other end surprises it.
-	if errors.Is(err, rpctypes.ErrNoLeader) || errors.Is(err, rpctypes.ErrLeaderChanged) {
+	return watchEnd(err, wasCreated)
+}
+
+// watchEnd returns the error with which clientv3 has ended a watch, as a cancellation if it surprises a client that
+// requires a leader. The library logs in before each stream, which is a write and fails as writes do, on etcd too.
+func watchEnd(err error, wasCreated bool) error {
+	hasLoginFailed := errors.Is(err, rpctypes.ErrLeaderChanged) || !wasCreated && errors.Is(err, rpctypes.ErrTimeout)
+	if errors.Is(err, rpctypes.ErrNoLeader) || hasLoginFailed {
 		return err
 	}
 	return fmt.Errorf("%w (%v)", cluster.ErrWatchCancelled, err)
