@@ -527,3 +527,14 @@ fn watches_are_answered_as_etcd_answers_them() {
         assert_eq!(event.kv.unwrap().value, "new");
     });
 }
+
+#[tokio::test]
+async fn a_small_range_stream_takes_no_worker_and_no_reservation() {
+    let context = GrpcContext::new(Arc::new(FakeNode::default()), reads(), options(Arc::default()));
+    let service = super::services::kv::Service(Arc::new(context));
+    let request = Request::new(rpc::RangeRequest { key: "k".into(), ..Default::default() });
+    let response = rpc::kv_server::Kv::range_stream(&service, request).await.unwrap();
+    assert!(response.extensions().get::<super::admission::Permit>().unwrap().is_small_read());
+    let messages: Vec<_> = response.into_inner().map(Result::unwrap).collect().await;
+    assert_eq!(messages[0].range_response.as_ref().unwrap().kvs.len(), 1);
+}

@@ -37,6 +37,11 @@ impl Permit {
         self.admission.key(&self.flow)
     }
 
+    /// Whether the read was admitted without a reservation, and runs on the caller's thread.
+    pub(crate) fn is_small_read(&self) -> bool {
+        self.scanned_bytes.is_none()
+    }
+
     /// Executes the admitted read: on this thread if it is small, or else on a worker.
     pub async fn read<T: Send + 'static>(
         &self,

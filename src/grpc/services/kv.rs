@@ -198,13 +198,19 @@ impl Service {
             false => RangeDelivery::Streamed { chunk_bytes },
         };
         let mut cost = self.estimate(&flow, &request, range_cost(delivery)).await?;
-        // Never small: even a short stream pins storage between its messages.
-        cost.memory_bytes = cost.memory_bytes.max(CHUNK_BYTES + 1);
-        let permit = self.0.admission().admit_read(flow, cost).await?;
-
-        let reader = self.0.reads.reader.clone();
-        let begin = move || timed(|| range_stream::begin(&reader, &request, chunk_bytes));
-        let (first, rest) = permit.read(begin).await??;
+        let (first, rest, permit) = loop {
+            let permit = self.0.admission().admit_read(flow.clone(), cost).await?;
+            let ahead_bytes = if permit.is_small_read() { CHUNK_BYTES } else { 0 };
+            let (reader, request) = (self.0.reads.reader.clone(), request.clone());
+            let begin = move || range_stream::begin(&reader, &request, chunk_bytes, ahead_bytes);
+            let (first, rest) = permit.read(move || timed(begin)).await??;
+            if rest.is_none() || !permit.is_small_read() {
+                break (first, rest, permit);
+            }
+            // It is larger than was estimated. A cursor pins storage, which only a reservation
+            // bounds, so the second attempt has one.
+            cost.memory_bytes = CHUNK_BYTES + 1;
+        };
         self.0.require_unchanged_auth(&identity)?;
 
         let messages = range_stream::messages(self.0.clone(), first, rest, chunk_bytes, &permit);

@@ -12,25 +12,32 @@ use rusd_transport::bulk_queue;
 use std::sync::Arc;
 use tonic::Status;
 
-/// Reads the first chunk, and returns it with the cursor for the others, if there are any. A sorted
-/// range is a single chunk.
+/// Reads the first chunk, and further ones while they have under `ahead_bytes` together. Returns
+/// them with the cursor for the others, if there are any. A sorted range is a single chunk.
 pub fn begin(
     reader: &Reader,
     request: &RangeRequest,
     chunk_bytes: u64,
-) -> Result<(RangeResponse, Option<Chunks>), Error> {
+    ahead_bytes: u64,
+) -> Result<(Vec<RangeResponse>, Option<Chunks>), Error> {
     if validate::is_sorted(request) {
-        return Ok((reader.range(request)?, None));
+        return Ok((vec![reader.range(request)?], None));
     }
-    let mut chunks = reader.chunks(request)?;
-    let (first, is_last) = chunks.next(chunk_bytes).map_err(|_| Error::Corrupt)?;
-    Ok((first, (!is_last).then_some(chunks)))
+    let (mut cursor, mut first, mut bytes) = (reader.chunks(request)?, Vec::new(), 0);
+    loop {
+        let (chunk, is_last) = cursor.next(chunk_bytes).map_err(|_| Error::Corrupt)?;
+        bytes += chunk.kvs.iter().map(|row| row.len() as u64).sum::<u64>();
+        first.push(chunk);
+        if is_last || bytes >= ahead_bytes {
+            return Ok((first, (!is_last).then_some(cursor)));
+        }
+    }
 }
 
 /// The messages from `first` on. The chunks in `rest` have about `chunk_bytes` each.
 pub fn messages(
     context: Arc<GrpcContext>,
-    first: RangeResponse,
+    first: Vec<RangeResponse>,
     rest: Option<Chunks>,
     chunk_bytes: u64,
     permit: &Permit,
@@ -45,7 +52,7 @@ pub fn messages(
         bulk_queue::wait_in_flow(flow).await;
         Ok(Some((chunk, rest)))
     });
-    stream::iter([Ok(first)]).chain(rest).map_ok(move |mut chunk| {
+    stream::iter(first).map(Ok).chain(rest).map_ok(move |mut chunk| {
         chunk.header = chunk.header.map(|header| context.header_at(header.revision));
         RangeStreamResponse { range_response: Some(chunk) }
     })

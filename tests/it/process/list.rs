@@ -107,6 +107,24 @@ async fn a_stream_is_the_list_in_chunks() {
 }
 
 #[tokio::test]
+async fn a_small_stream_has_etcds_chunks() {
+    let member = single_with(&["--etcd-version=3.7"], "").await;
+    member.put_all((0..35).map(|n| (format!("k{n:05}"), vec![7; 100]))).await;
+    let (lens, response) = streamed(&member, &all()).await.unwrap();
+    assert_eq!((lens, response), (vec![10, 20, 5], range(&member, all()).await));
+}
+
+#[tokio::test]
+async fn a_stream_of_few_keys_that_is_larger_than_its_chunks_suggest_is_whole() {
+    let mut member = single_with(&["--etcd-version=3.7"], "").await;
+    member.put_all((0..60).map(|n| (format!("k{n:05}"), vec![7; 5_000]))).await;
+    member.more("--max-request-bytes", "4096");
+    member.restart("").await;
+    let (lens, response) = streamed(&member, &all()).await.unwrap();
+    assert!(lens.len() == 60 && response == range(&member, all()).await);
+}
+
+#[tokio::test]
 async fn a_stream_goes_on_through_a_compaction() {
     let member = single_with(&["--etcd-version=3.7"], "").await;
     fill(&member, "a").await;
