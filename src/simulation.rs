@@ -30,6 +30,6 @@ pub fn feed(hub: Mailbox<Fed>, bytes_max: usize) -> Feed {
 }
 
 /// The same for a watch stream.
-pub fn watch_stream(id: StreamId, hub: Tell, buffer: StreamBuffer) -> Watching {
-    Watching::unpaced(id, hub, buffer)
+pub fn watch_stream(id: StreamId, hub: Tell, eager: Tell, buffer: StreamBuffer) -> Watching {
+    Watching::unpaced(id, hub, buffer).with_eager_progress(eager)
 }

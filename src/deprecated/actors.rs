@@ -139,7 +139,7 @@ impl WatchHub {
         pool: Arc<WatchPool>,
         pacer: Arc<BulkPacer>,
     ) -> WatchHub {
-        WatchHub { state: WatchState::new(reader, StoreHandle::new(store), pool), pacer }
+        WatchHub::from_state(WatchState::new(reader, StoreHandle::new(store), pool), pacer)
     }
 }
 

@@ -113,6 +113,7 @@ enum StopCause {
 
 async fn run_process(config: &Config, extensions: Extensions, stop: &Stop) -> Result<(), String> {
     let close_when_gone = extensions.close_when_gone;
+    let has_low_latency_reads = !extensions.no_low_latency_reads;
     let Extensions { self_join, prefix_quota, .. } = extensions;
     let prefix_quota = prefix_quota.as_ref().map(start::PrefixQuotaSetup::read).transpose()?;
     let provider = start::token_provider(config)?;
@@ -130,8 +131,9 @@ async fn run_process(config: &Config, extensions: Extensions, stop: &Stop) -> Re
     booted.remotes = new_peers.or(booted.remotes);
     let marker = JoiningMarker::of(&booted.dir.member());
     let joining = self_join.as_ref().zip(marker.exists().then_some(marker));
+    let parts = (provider, activity, prefix_quota);
     let member =
-        start::start(config, connector.clone(), (provider, activity, prefix_quota), booted).await?;
+        start::start(config, connector.clone(), parts, booted, has_low_latency_reads).await?;
     let ports = (listeners, close_when_gone);
     let cause = serve_member(config, (&tls, connector), ports, member, joining, stop).await?;
     if let Some(self_join) = self_join.filter(|_| cause == StopCause::Removed) {

@@ -140,6 +140,7 @@ pub async fn start(
     connector: Connector,
     (provider, activity, prefix_quota): (Arc<Provider>, Arc<Activity>, Option<PrefixQuotaSetup>),
     booted: Booted,
+    has_low_latency_reads: bool,
 ) -> Result<Member, String> {
     let (publishers, (queue, requests)) = (publish(&booted), RequestQueue::new());
     let Booted { member, wal, recovery, mut state, dir, .. } = booted;
@@ -183,7 +184,10 @@ pub async fn start(
     let catchup = if release::minor().has_v2 { config.snapshot_catchup_entries } else { 0 };
     let log = recovery.finish(&state, catchup);
     let driver = Driver::new(settings, log, wal.reader(), &glue::raft_logger());
-    let driver = driver.map_err(|error| error.to_string())?;
+    let mut driver = driver.map_err(|error| error.to_string())?;
+    if !has_low_latency_reads {
+        driver.confirm_reads_by_heartbeats();
+    }
     let (raft_thread, raft_runtime) = rt::thread_with_sockets("raft");
     let (transport, sink) =
         base.connect(raft_runtime, dir.snap(), &booted.remotes.unwrap_or_default());
@@ -235,7 +239,10 @@ pub async fn start(
             .guarding_history(guard, member_dir)
     });
     let store = StoreHandle::new(store_actor.clone().recipient());
-    let (admission, watch_hub) = base.admission_and_watch_hub(&store);
+    let (admission, mut watch_hub) = base.admission_and_watch_hub(&store);
+    if !has_low_latency_reads {
+        watch_hub = watch_hub.without_eager_progress();
+    }
     let segments_kept = (config.max_wals > 0).then_some(config.max_wals);
     let files = MemberFiles {
         member_dir: dir.member(),
@@ -552,7 +559,7 @@ impl Base<'_> {
         let of_hub = pool.clone();
         let hub = rt::supervise(&rt::named_thread("watch-hub"), self.clock.clone(), move || {
             let state = WatchState::new(reader.clone(), store.clone(), of_hub.clone());
-            WatchHub { state, pacer: pacer.clone() }
+            WatchHub::from_state(state, pacer.clone())
         });
         (admission, WatchHandle::new(hub, pool))
     }

@@ -26,7 +26,7 @@ bugs! {
     /// A retried read index keeps its context, so that old heartbeat answers count (etcd#20418).
     ReadContextReused: twice(1, 1), "stale read, members";
     /// A leader that was deposed still has its expired leases revoked (etcd#15247).
-    RevokesByAnyone: twice(257, 200), "before its time";
+    RevokesByAnyone: twice(339, 959), "before its time";
     /// A start applies entries again that the store already has.
     AppliedTwice: twice(1, 1), "machine, order, leases, watcher, wrong read, the log ends at";
     /// A linearizable read does not wait until its index is applied.
@@ -58,7 +58,7 @@ bugs! {
     /// heal.
     AppliedOtherwise;
     /// A restart forgets the proof that the log has lost entries.
-    LostEntryForgotten: from(LIFECYCLE_FROM + 342, rolls_back),
+    LostEntryForgotten: from(LIFECYCLE_FROM + 454, rolls_back),
         "leader completeness, log matching, lost write, another history";
     /// WatchHub does not learn of events that did not fit into its feed.
     SkipNotReported: twice(10, 300), "watcher";
@@ -67,16 +67,16 @@ bugs! {
     /// DiskKeeper does not repeat the notice that its disk is full.
     FullNoticeSentOnce: from(LIFECYCLE_FROM, |it| !it.churn), "full disks";
     /// A full member stays out of Raft although the others have no quorum without it.
-    LackOfQuorumIgnored: from(LIFECYCLE_FROM + 200, |it| it.calm_end && rolls_back(it)),
+    LackOfQuorumIgnored: from(LIFECYCLE_FROM + 454, |it| it.calm_end && rolls_back(it)),
         "full disks";
     /// A LeaseKeeper that was restarted renews a lease whose revoke is still on its way.
-    RevokesForgotten: any(SLOW_LEADERS_FROM + 154), "before its time";
+    RevokesForgotten: any(SLOW_LEADERS_FROM + 515), "before its time";
     /// A renewal counts only once the leader has applied all that is committed.
     RenewalWaitsForApply: any(SLOW_LEADERS_FROM), "despite a renewal";
     /// A wiped member whose peers are down starts under its old ID, as without `--self-join`.
     WithoutSelfJoin: any(WIPES_FROM + 3), "election safety, leader completeness";
     /// A founder serves clients before a majority of the seeds vote.
-    FounderServesAlone: from(WIPES_FROM + 257, |it| it.starts_empty && !it.spares_quorum),
+    FounderServesAlone: from(WIPES_FROM + 404, |it| it.starts_empty && !it.spares_quorum),
         "lost write";
     /// A repair goes on waiting for a donor that has refused.
     FailedFetchIgnored: any(DAMAGE_FROM + 33), "liveness";
@@ -89,9 +89,21 @@ bugs! {
     /// A leader whose write hangs transfers its leadership only if the others have committed that.
     HungLeaderStays: from(1, |it| it.calm_end), "fail";
     /// A follower whose write hangs responds to every heartbeat, which keeps a useless leader.
-    HungFollowerResponds: from(2565, |it| it.calm_end && it.founders == 5), "fail";
+    HungFollowerResponds: from(3303, |it| it.calm_end && it.founders == 5), "fail";
     /// A leader does not notice that its machine was suspended.
-    SuspensionNotNoticed: any(1), "after its expiry";
+    SuspensionNotNoticed: any(160), "after its expiry";
+    /// A follower's request for a read index counts as its response to the leader's heartbeats.
+    RequestConfirmsOtherReads: from(125, |it| it.splits_readers && it.founders == 3), "stale read";
+    /// Such a request has its term in the message's own field.
+    TermInReadRequest: from(1, |it| it.founders == 3), "peers refuse";
+    /// A leader of five voters responds to it without heartbeats.
+    TwoOfFiveConfirmRead: from(255, |it| it.splits_readers && it.founders == 5), "stale read";
+    /// A leader does so to a member that is no voter.
+    LearnerConfirmsRead: from(10_734, |it| it.splits_readers && it.churn), "stale read";
+    /// A leader does so before it has committed an entry of its term.
+    ReadBeforeFirstCommit: from(1, |it| it.founders == 3), "stale read";
+    /// The response has the leader's last index.
+    ReadIndexUncommitted: from(1, |it| it.founders == 3), "uncommitted";
 }
 
 /// The first seed, and the plans that are tried. It is close to where the bug was found before, so

@@ -128,7 +128,7 @@ fn no_seed_violates_anything() {
     if count >= SEEDS && bug.is_none() {
         assert_happened(&total, "writes, reads, events, expired, permitted, refused");
         assert_happened(&total, if Plan::of(first).wipes { "wiped, joined" } else { "removed" });
-        assert_happened(&total, "crashes, installed, dropped proposals, alarms");
+        assert_happened(&total, "crashes, installed, dropped proposals, alarms, eager progress");
         let checked = total.get("progress").copied().unwrap_or(0) as u64;
         assert!(checked > count / 2, "few seeds had a healthy quorum: {total:?}");
     }

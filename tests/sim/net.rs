@@ -44,6 +44,12 @@ impl Net {
         self.cut.extend(ids.iter().filter(|to| Some(**to) != but).map(|to| (id, *to)));
     }
 
+    /// These members hear only each other from now on.
+    pub fn deafen(&mut self, members: [u64; 2], ids: &[u64]) {
+        let others = ids.iter().filter(|id| !members.contains(id));
+        self.cut.extend(others.flat_map(|from| members.map(|to| (*from, to))));
+    }
+
     /// Changes for the worse, or the better.
     pub fn change(&mut self, ids: &[u64], chance: &mut TestRng) {
         self.loss = [0, 0, 50, 10, 3][chance.below(5) as usize];

@@ -52,6 +52,8 @@ pub struct Plan {
     pub tight_limits: bool,
     /// Members and links heal some time before the liveness phase, so that it begins with a leader.
     pub calm_end: bool,
+    /// Leaders are deposed unawares, together with a peer that reads.
+    pub splits_readers: bool,
 }
 
 impl Plan {
@@ -79,6 +81,7 @@ impl Plan {
             lost_proposals: chance.one_in(3),
             tight_limits: chance.one_in(3),
             calm_end: chance.one_in(2),
+            splits_readers: chance.one_in(5),
         }
     }
 }

@@ -96,6 +96,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("config-file", ""),
     ("version", ""),
     ("logger", ""),
+    ("low-latency-reads", "no_low_latency_reads"),
     ("heartbeat-interval", "heartbeat_interval_ms"),
     ("election-timeout", "election_timeout_ms"),
     ("auto-compaction-mode", "auto_compaction"),

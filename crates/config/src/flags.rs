@@ -457,6 +457,7 @@ pub const FLAGS: &[Flag] = &[
     f(BEYOND, "client-cert-allowed-cn", Texts, "", W, "Common names of which a client certificate must have one; etcd has only the key for it."),
     f(BEYOND, "close-when-gone", Bool, "false", W, "Refuse connections on the client ports while the member is out of space, repairing or behind its log, for load balancers that check only the port. The metrics ports stay open."),
     f(BEYOND, "feature-gates", Gates, "", W, "What etcd switches so since 3.6 instead of by experimental flags, as Name=true,Name=false."),
+    f(BEYOND, "low-latency-reads", Bool, "true", W, "Confirm a follower's read in one round trip if there are three voters, and tell watch streams of new revisions for 120 ms after they request progress. Reads stay linearizable."),
     f(BEYOND, "memory-limit", Memory, "0", W, "Memory for caches, requests and responses together; the keys come on top. Bytes, a size (512Mi, 1.5GB), or a percentage of what the control group or the machine has (0: 50%)."),
     f(BEYOND, "prefix-quota-auto", Bool, "false", W, "As the store nears --quota-backend-bytes, refuse writes to the prefixes that are filling it, so that no NOSPACE alarm stops the others."),
     f(BEYOND, "prefix-quota-file", Text, "", W, "YAML file with limits of bytes and keys for key prefixes. It is reloaded when it changes."),

@@ -39,6 +39,8 @@ pub struct Extensions {
     pub prefix_quota: Option<PrefixQuotaConfig>,
     /// `--close-when-gone`.
     pub close_when_gone: bool,
+    /// `--low-latency-reads=false`.
+    pub no_low_latency_reads: bool,
 }
 
 impl Extensions {
@@ -46,7 +48,8 @@ impl Extensions {
         let self_join = SelfJoinConfig::of(values, &config)?;
         let prefix_quota = PrefixQuotaConfig::of(values, &config)?;
         let close_when_gone = values.bool("close-when-gone");
-        Ok((config, Extensions { self_join, prefix_quota, close_when_gone }))
+        let no_low_latency_reads = !values.bool("low-latency-reads");
+        Ok((config, Extensions { self_join, prefix_quota, close_when_gone, no_low_latency_reads }))
     }
 }
 
@@ -72,6 +75,9 @@ pub fn parse_with_self_join(
     match parse_with_extensions(args, env, default_host) {
         (_, Extensions { close_when_gone: true, .. }) => {
             (exit("this program does not support --close-when-gone\n".to_owned(), 1), None)
+        }
+        (_, Extensions { no_low_latency_reads: true, .. }) => {
+            (exit("this program does not support --low-latency-reads=false\n".to_owned(), 1), None)
         }
         (command, Extensions { self_join, prefix_quota: None, .. }) => (command, self_join),
         _ => (exit("this program does not support prefix quotas\n".to_owned(), 1), None),

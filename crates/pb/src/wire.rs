@@ -14,6 +14,8 @@ pub const SENT_BYTES_MAX: u64 = i32::MAX as u64;
 pub const MEMBER_STATE: &str = "rusd-member-state";
 /// Metadata of a client that understands [`MEMBER_STATE`], and wants it in place of a reset stream.
 pub const ACCEPT_MEMBER_STATE: &str = "rusd-accept-member-state";
+/// Metadata with which a Watch call declines eager progress notifications: its key and value.
+pub const NO_EAGER_PROGRESS: (&str, &str) = ("rusd-eager-progress", "off");
 /// Digits a `grpc-timeout` may have, and its unit.
 const TIMEOUT_BYTES_MAX: usize = 9;
 // Made once: each call looks up a dozen names, and a text would be parsed anew each time.

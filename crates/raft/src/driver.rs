@@ -71,6 +71,8 @@ pub struct Driver<A: LogReader> {
     /// The newest hard state that was handed to the disk.
     pub(super) written_state: HardState,
     acks_commits: bool,
+    /// See `follower_reads.rs`.
+    pub(super) has_follower_reads: bool,
     /// What [`Driver::campaign_early`] has cut off the election timeout, and has not passed yet.
     early_ticks: usize,
     /// Ticks for which a voter that was removed may still believe that it leads.
@@ -114,6 +116,7 @@ impl<A: LogReader> Driver<A> {
             pending: PendingWrites { durable_term: written_state.term, ..PendingWrites::default() },
             written_state,
             acks_commits: false,
+            has_follower_reads: true,
             early_ticks: 0,
             removed_voter_ticks: 0,
             hung_write: HungWrite::default(),
@@ -272,6 +275,10 @@ impl<A: LogReader> Driver<A> {
         }
         if status.is_leader && message.get_msg_type() == MessageType::MsgReadIndex {
             self.number_read(&mut message);
+            if self.confirms_itself(&message) {
+                self.respond_to_read(message);
+                return Ok(());
+            }
         }
         self.fit_window(message.from);
         if message.get_msg_type() == MessageType::MsgAppend && message.term >= status.term {

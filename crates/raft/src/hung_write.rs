@@ -98,7 +98,7 @@ impl<A: LogReader> Driver<A> {
         ahead.map(|(id, _)| MemberId(*id))
     }
 
-    fn voters(&self) -> impl Iterator<Item = u64> {
+    pub(crate) fn voters(&self) -> impl Iterator<Item = u64> {
         let peers = self.raw.raft.prs();
         peers.iter().map(|(id, _)| *id).filter(|id| peers.conf().voters().contains(*id))
     }

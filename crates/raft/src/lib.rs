@@ -8,6 +8,7 @@ pub mod bootstrap;
 pub mod deprecated;
 pub mod driver;
 pub mod effect;
+mod follower_reads;
 mod hung_write;
 pub mod log;
 pub mod node;

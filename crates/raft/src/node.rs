@@ -363,8 +363,11 @@ impl<A: LogReader, W, R> RaftNode<A, W, R> {
         if !self.driver.can_read_index() {
             return;
         }
-        if let Some(context) = self.reads.begin(now, self.is_cancelled.reader, &mut unique_id) {
-            self.driver.read_index(context);
+        match self.reads.begin(now, self.is_cancelled.reader, &mut unique_id) {
+            // A log that has lost entries may have lost terms too.
+            Some(context) if self.log_loss.is_some() => self.driver.read_index(context),
+            Some(context) => self.driver.read_index_in_term(context),
+            None => {}
         }
     }
 

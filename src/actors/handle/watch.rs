@@ -9,6 +9,7 @@ use rusd_mvcc::watch::{Delivery, Spec, StreamId, WatchRefusal};
 use rusd_obs::metrics::metrics;
 use rusd_stats::Client;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Instant;
 use tokio::sync::mpsc;
 use tokio::time::sleep_until;
@@ -54,6 +55,8 @@ fn events_in(delivery: &Delivery) -> usize {
 pub struct Outlet {
     notices: mpsc::UnboundedSender<Notice>,
     buffer: Arc<StreamBuffer>,
+    /// Progress notifications in the channel.
+    queued_progress: Arc<AtomicUsize>,
     /// For the list of watchers.
     pub(crate) client: Client,
 }
@@ -64,7 +67,15 @@ impl Outlet {
         self.buffer.waiting()
     }
 
+    /// Whether the stream has yet to take a progress notification.
+    pub(crate) fn has_queued_progress(&self) -> bool {
+        self.queued_progress.load(Relaxed) > 0
+    }
+
     pub(crate) fn send(&self, notice: Notice) {
+        if let Notice::Progress { .. } = notice {
+            self.queued_progress.fetch_add(1, Relaxed);
+        }
         // A stream that has gone says so by itself.
         let _ = self.notices.send(notice);
     }
@@ -121,7 +132,10 @@ pub type Tell = Arc<dyn Fn(Request) + Send + Sync>;
 pub struct Watching {
     stream: StreamId,
     tell: Tell,
+    /// Takes the [`Ask::Create`] of a watcher that is to get eager progress notifications.
+    tell_eager: Tell,
     notices: mpsc::UnboundedReceiver<Notice>,
+    queued_progress: Arc<AtomicUsize>,
     /// Taken out of the channel behind events that it could not be joined to.
     held: Option<Notice>,
     buffer: Arc<StreamBuffer>,
@@ -142,10 +156,32 @@ impl Watching {
     /// Opens a stream that never waits for events to gather, and so reads no clock.
     pub(crate) fn unpaced(stream: StreamId, tell: Tell, buffer: StreamBuffer) -> Watching {
         let ((sender, notices), buffer) = (mpsc::unbounded_channel(), Arc::new(buffer));
-        let outlet = Outlet { notices: sender, buffer: buffer.clone(), client: Client::default() };
+        let queued_progress = Arc::<AtomicUsize>::default();
+        let outlet = Outlet {
+            notices: sender,
+            buffer: buffer.clone(),
+            queued_progress: queued_progress.clone(),
+            client: Client::default(),
+        };
         tell(Request { stream, ask: Ask::Open(outlet) });
         metrics().watch_streams.inc();
-        Watching { stream, tell, notices, held: None, buffer, pacer: None, paused_until: None }
+        Watching {
+            stream,
+            tell_eager: tell.clone(),
+            tell,
+            notices,
+            queued_progress,
+            held: None,
+            buffer,
+            pacer: None,
+            paused_until: None,
+        }
+    }
+
+    /// Has [`Watching::create_eager`] send its request through `tell`, in order with the others.
+    pub(crate) fn with_eager_progress(mut self, tell: Tell) -> Watching {
+        self.tell_eager = tell;
+        self
     }
 
     /// The stream's number, unlike that of any other of this member's life.
@@ -171,6 +207,12 @@ impl Watching {
     /// Asks for a watcher; answered by [`Notice::Created`].
     pub fn create(&self, id: i64, start: i64, spec: Result<Spec, WatchRefusal>) {
         self.ask(Ask::Create { id, start, spec });
+    }
+
+    /// [`Watching::create`] for a watcher that is told of new revisions for a while after each
+    /// [`Watching::progress`], unless the member has that turned off.
+    pub fn create_eager(&self, id: i64, start: i64, spec: Result<Spec, WatchRefusal>) {
+        (self.tell_eager)(Request { stream: self.stream, ask: Ask::Create { id, start, spec } });
     }
 
     /// Ends a watcher; answered by [`Notice::Canceled`] or [`Notice::Done`].
@@ -199,6 +241,9 @@ impl Watching {
             Some(notice) => notice,
             None => self.notices.recv().await?,
         };
+        if let Notice::Progress { .. } = notice {
+            self.queued_progress.fetch_sub(1, Relaxed);
+        }
         let Notice::Events(mut delivery) = notice else {
             return Some(notice);
         };

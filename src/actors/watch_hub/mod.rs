@@ -4,6 +4,7 @@
 //!
 //! This file runs [`WatchState`] on actix. That state outlives a panic of the actor.
 
+pub(crate) mod eager_progress;
 pub(crate) mod feed;
 pub(crate) mod handle;
 pub(crate) mod list;
@@ -17,7 +18,7 @@ pub use state::Table;
 pub(crate) use state::WatchState;
 
 use self::feed::{Fed, Feed};
-use self::handle::ListWatchers;
+use self::handle::{CreateEager, ListWatchers};
 use crate::actors::handle::watch::Request;
 use crate::actors::rt::{self, Handles, Life, Restartable, Supervised};
 use actix::{Addr, Message};
@@ -25,7 +26,7 @@ use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::pacer::BulkPacer;
 use rusd_base::threads;
 use rusd_mvcc::backend::BackendError;
-use rusd_mvcc::watch::Outcome;
+use rusd_mvcc::watch::{Outcome, Pass};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,18 +41,37 @@ struct ScanResult(Result<Outcome, String>);
 
 /// See the module.
 pub struct WatchHub {
-    pub(crate) state: WatchState,
+    state: WatchState,
     /// Spaces the scans, together with other bulk reads.
-    pub(crate) pacer: Arc<BulkPacer>,
+    pacer: Arc<BulkPacer>,
+    /// A timer runs for progress notifications that were held back.
+    has_progress_timer: bool,
 }
 
 pub type WatchHubAddr = Addr<Supervised<WatchHub>>;
 
 impl WatchHub {
-    /// Starts the next scan, if one is due, on a thread that may wait for the disk.
+    pub(crate) fn from_state(state: WatchState, pacer: Arc<BulkPacer>) -> WatchHub {
+        WatchHub { state, pacer, has_progress_timer: false }
+    }
+
+    /// Does what has become due.
     fn follow_up(&mut self, life: &mut Life<'_, Self>) {
-        let new_feed = || Feed::new(life.address().recipient());
-        let Some(scan) = self.state.follow_up(new_feed) else { return };
+        if let Some(scan) = self.state.follow_up(|| Feed::new(life.address().recipient())) {
+            self.start_scan(scan, life);
+        }
+        if let Some(due) = self.state.notify_progress(|| SystemClock.now())
+            && !std::mem::replace(&mut self.has_progress_timer, true)
+        {
+            life.later(due.saturating_duration_since(SystemClock.now()), |hub, life| {
+                hub.has_progress_timer = false;
+                hub.follow_up(life);
+            });
+        }
+    }
+
+    /// Runs a scan on a thread that may wait for the disk.
+    fn start_scan(&self, scan: Pass, life: &Life<'_, Self>) {
         let (reader, hub) = (self.state.reader.clone(), life.address());
         drop(threads::blocking(move || {
             hub.do_send(ScanResult(match catch_unwind(AssertUnwindSafe(|| scan.read(&reader))) {
@@ -77,7 +97,14 @@ impl Restartable for WatchHub {
 
 impl Handles<Request> for WatchHub {
     fn handle(&mut self, request: Request, life: &mut Life<'_, Self>) {
-        self.state.request(request);
+        self.state.request(request, false, SystemClock.now());
+        self.follow_up(life);
+    }
+}
+
+impl Handles<CreateEager> for WatchHub {
+    fn handle(&mut self, CreateEager(request): CreateEager, life: &mut Life<'_, Self>) {
+        self.state.request(request, true, SystemClock.now());
         self.follow_up(life);
     }
 }

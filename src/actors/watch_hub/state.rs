@@ -1,6 +1,7 @@
 //! WatchHub's watchers, and what it does with each message. It needs no runtime: a scan of the
 //! history is returned to the caller.
 
+use super::eager_progress::EagerProgress;
 use super::feed::{Batch, Events, Fed, Feed};
 use super::list::{self, WatcherList};
 use crate::actors::handle::watch::{Ask, EVERY_WATCHER, Notice, Outlet, Request};
@@ -12,6 +13,7 @@ use rusd_mvcc::watch::{Outcome, Pass, StreamId, Watchers, Written};
 use rusd_obs::metrics::metrics;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 /// The watchers, and the streams that they belong to.
 #[derive(Default)]
@@ -55,6 +57,7 @@ impl Table {
 /// WatchHub's state. Call [`WatchState::follow_up`] after each method that changes it.
 pub struct WatchState {
     table: Table,
+    eager: EagerProgress,
     pub reader: Reader,
     store: StoreHandle,
     pool: Arc<WatchPool>,
@@ -64,7 +67,8 @@ pub struct WatchState {
 
 impl WatchState {
     pub fn new(reader: Reader, store: StoreHandle, pool: Arc<WatchPool>) -> WatchState {
-        WatchState { table: Table::default(), reader, store, pool, wants_events: Some(false) }
+        let (table, eager) = Default::default();
+        WatchState { table, eager, reader, store, pool, wants_events: Some(false) }
     }
 
     /// After a panic: every watcher goes on from history, at the revision that it was given last.
@@ -95,6 +99,23 @@ impl WatchState {
         metrics().watchers.set(table.watchers.count() as i64);
         metrics().slow_watchers.set(table.watchers.lagging() as i64);
         scan
+    }
+
+    /// Sends the eager progress notifications that are due. Call it after
+    /// [`WatchState::follow_up`], and again at the time that it returns.
+    pub fn notify_progress(&mut self, now: impl FnOnce() -> Instant) -> Option<Instant> {
+        let Table { watchers, outlets, .. } = &self.table;
+        let head = watchers.head().filter(|_| !self.eager.is_idle())?;
+        self.eager.run_round(head, now(), |stream, ids| {
+            let outlet = outlets.get(&stream).filter(|outlet| !outlet.has_queued_progress());
+            let Some(outlet) = outlet else { return false };
+            for &id in ids {
+                if let Some(revision) = watchers.new_progress_of(stream, id) {
+                    outlet.send(Notice::Progress { id, revision });
+                }
+            }
+            true
+        })
     }
 
     /// Delivers what a scan has read. `None`: it has failed, and is to be repeated.
@@ -130,8 +151,9 @@ impl WatchState {
         }
     }
 
-    /// Handles a request of a stream.
-    pub fn request(&mut self, Request { stream, ask }: Request) {
+    /// Handles a request of a stream. With `is_eager`, a watcher that it creates gets eager
+    /// progress notifications.
+    pub fn request(&mut self, Request { stream, ask }: Request, is_eager: bool, now: Instant) {
         let table = &mut self.table;
         let watchers = &mut table.watchers;
         let notice = match ask {
@@ -146,6 +168,7 @@ impl WatchState {
             }
             Ask::Close => {
                 watchers.close(stream);
+                self.eager.remove_stream(stream);
                 table.outlets.remove(&stream);
                 return;
             }
@@ -159,14 +182,19 @@ impl WatchState {
                     true => watchers.create_from_now(stream, id, spec, revision),
                     false => watchers.create_at(stream, id, spec, start, revision),
                 });
+                if let (Ok(id), true) = (id, is_eager) {
+                    self.eager.add_watcher(stream, id);
+                }
                 Notice::Created { id, revision }
             }
             Ask::Cancel(id) if watchers.cancel(stream, id) => {
+                self.eager.remove_watcher(stream, id);
                 Notice::Canceled { id, revision: self.reader.revision() }
             }
             Ask::Cancel(_) => Notice::Done,
             Ask::Progress => {
                 let revision = watchers.progress(stream);
+                self.eager.requested(stream, watchers.head().unwrap_or_default(), now);
                 table.send(stream, Notice::Done);
                 let Some(revision) = revision else { return };
                 Notice::Progress { id: EVERY_WATCHER, revision }

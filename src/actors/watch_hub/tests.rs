@@ -88,7 +88,7 @@ impl World {
         let hub = rt::supervise(&Arbiter::new().handle(), clock, move || {
             let pool = WatchPool::new(usize::MAX);
             let state = WatchState::new(reader.clone(), hub_store.clone(), pool);
-            WatchHub { state, pacer: Arc::default() }
+            WatchHub::from_state(state, Arc::default())
         });
         World {
             store,
@@ -161,6 +161,30 @@ async fn watch(
 ) -> (i64, i64) {
     watching.create(id, start, spec);
     created(watching).await
+}
+
+#[actix::test]
+async fn a_stream_that_does_not_read_has_one_eager_progress_notification_waiting_at_most() {
+    let mut world = World::new();
+    let mut stream = world.streams.open();
+    stream.create_eager(1, 0, prefix(b"quiet", b""));
+    created(&mut stream).await;
+    world.put(b"other", Bytes::new()).await;
+    for _ in 0..20 {
+        stream.progress();
+        world.put(b"other", Bytes::new()).await;
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    stream.cancel(1);
+    let mut eager = 0;
+    loop {
+        match next(&mut stream).await {
+            Notice::Progress { id: 1, .. } => eager += 1,
+            Notice::Canceled { .. } => break,
+            _ => {}
+        }
+    }
+    assert!(eager <= 1, "{eager}");
 }
 
 /// Reads events until `last`, which must come in order, each once, from `from` on.

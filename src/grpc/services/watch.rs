@@ -23,7 +23,7 @@ use rusd_base::{release, threads};
 use rusd_mvcc::watch::{Delivery, Event, Item, Spec};
 use rusd_obs::metrics::metrics;
 use rusd_pb::etcdserverpb::{self as rpc, WatchCreateRequest};
-use rusd_pb::wire::MEMBER_STATE;
+use rusd_pb::wire::{MEMBER_STATE, NO_EAGER_PROGRESS};
 use rusd_state::auth::{Access, AuthState, Caller};
 use rusd_stats::Client;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -109,6 +109,7 @@ struct ServerWatchStream {
     /// Responses that are ready to be sent.
     ready: VecDeque<rpc::WatchResponse>,
     progress_ticks: Interval,
+    declines_eager_progress: bool,
     credentials: Credentials,
     /// Counts changes to users and roles.
     auth_changes: Option<watch::Receiver<u64>>,
@@ -137,7 +138,9 @@ impl ServerWatchStream {
         progress_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let node = context.node.clone();
         let stopping = async move { node.state().lifecycle.stopping().await };
+        let (key, value) = NO_EAGER_PROGRESS;
         Self {
+            declines_eager_progress: request.metadata().get(key).is_some_and(|it| it == value),
             interrupt: middleware::watch_interrupt(&context, request.metadata().as_ref()),
             draining: None,
             shutdown_guard: None,
@@ -289,7 +292,11 @@ impl ServerWatchStream {
         let [no_put, no_delete] = [FilterType::Noput, FilterType::Nodelete]
             .map(|filter| create.filters.contains(&(filter as i32)));
         let spec = Spec::new(&create.key, &create.range_end, no_put, no_delete);
-        self.hub.create(create.watch_id, create.start_revision, spec);
+        if create.progress_notify && !self.declines_eager_progress {
+            self.hub.create_eager(create.watch_id, create.start_revision, spec);
+        } else {
+            self.hub.create(create.watch_id, create.start_revision, spec);
+        }
         self.in_flight += 1;
         Ok(watcher)
     }

@@ -10,6 +10,7 @@ use rpc::watch_client::WatchClient;
 use rpc::watch_request::RequestUnion;
 use rusd_client::members::Members;
 use rusd_pb::etcdserverpb as rpc;
+use rusd_pb::wire::NO_EAGER_PROGRESS;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -180,6 +181,8 @@ impl Stream {
         let mut caller = Caller::with_token(&self.token);
         // A member that is cut off from the others hears of no events: it is to end the stream.
         caller.set(HAS_LEADER, "true");
+        // One client's progress request would bring notifications to all others.
+        caller.set(NO_EAGER_PROGRESS.0, NO_EAGER_PROGRESS.1);
         let mut client =
             WatchClient::new(self.members.clone()).max_decoding_message_size(usize::MAX);
         let mut answers = client.watch(caller.asks(requests)).await?.into_inner();

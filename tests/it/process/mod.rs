@@ -24,6 +24,7 @@ mod dns;
 mod downgrade;
 mod du_command;
 mod durable;
+mod eager_progress;
 mod ending;
 mod files;
 mod formats;

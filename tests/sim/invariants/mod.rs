@@ -7,6 +7,7 @@ mod log;
 mod machines;
 mod members;
 mod permissions;
+mod read_indexes;
 mod reads;
 mod watches;
 mod writes;
@@ -25,6 +26,7 @@ pub struct Invariants {
     pub machines: machines::Machines,
     pub writes: writes::Writes,
     pub reads: reads::Reads,
+    pub read_indexes: read_indexes::ReadIndexes,
     pub watches: watches::Watches,
     pub leases: leases::Leases,
 }

@@ -11,6 +11,8 @@ pub struct Watches {
     history: Vec<Seen>,
     /// By watcher: how much of the history it has seen.
     seen: BTreeMap<u64, usize>,
+    /// By stream: the newest revision that its watcher of one key was told.
+    key_told: BTreeMap<u64, i64>,
     pub count: usize,
 }
 
@@ -54,6 +56,23 @@ impl Watches {
     pub fn progress(&self, watcher: u64, revision: i64) -> Check {
         let next = self.history.get(self.seen(watcher)).map_or(i64::MAX, |(next, _)| *next);
         ensure!(next > revision, "watcher {watcher} reaches {revision} without all of {next}");
+        Ok(())
+    }
+
+    /// A stream gets a watcher of one key, from revision `start`.
+    pub fn key_starts(&mut self, stream: u64, start: i64) {
+        self.key_told.insert(stream, start - 1);
+    }
+
+    /// That watcher gets an event, or else an eager progress notification. Neither repeats a
+    /// revision, or passes over an event.
+    pub fn key_reaches(&mut self, stream: u64, key: &[u8], revision: i64, is_event: bool) -> Check {
+        let told = self.key_told.insert(stream, revision).unwrap_or_default();
+        ensure!(revision > told, "watcher of a key is told {revision} after {told}");
+        let later = &self.history[self.history.partition_point(|(at, _)| *at <= told)..];
+        let next = later.iter().take_while(|(at, _)| *at <= revision).find(|(_, it)| it == key);
+        let next = next.map(|(at, _)| *at);
+        ensure!(next == is_event.then_some(revision), "watcher of a key at {revision}: {next:?}");
         Ok(())
     }
 

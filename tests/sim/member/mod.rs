@@ -3,6 +3,7 @@
 
 mod access;
 mod checkpointer;
+mod follower_reads;
 mod leases;
 mod log_writer;
 mod ports;
@@ -27,7 +28,7 @@ use rusd_cluster::lifecycle::State::Starting;
 use rusd_cluster::members::{Members, publish_request};
 use rusd_cluster::space::{DiskState, QuorumReport};
 use rusd_mvcc::watch::StreamId;
-use rusd_pb::raftpb::HardState;
+use rusd_pb::raftpb::{HardState, MessageType};
 use rusd_raft::{driver::NodeStatus, effect::WalWrite};
 use rusd_testkit::mix;
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,6 +69,7 @@ pub struct Process {
     facts: Facts,
     ticks: u64,
     restarts: u64,
+    has_progress_timer: bool,
     /// The entry that it has applied in another way than it should, and whether it still shows.
     pub planted: Option<u64>,
     is_wrong: bool,
@@ -75,11 +77,18 @@ pub struct Process {
 
 impl Process {
     /// Runs a task that has a [`Task::thread`]. After an error the member exits.
-    pub fn run(&mut self, task: Task) -> Result<News, String> {
+    pub fn run(&mut self, mut task: Task) -> Result<News, String> {
         let (mut news, bug) = (News::default(), self.facts.bug);
         let thread = task.thread();
         if thread == Some(Thread::Raft) {
             self.seed_election_timeout();
+        }
+        if let Task::Raft(ToRaft::Step { message, .. }) = &mut task {
+            if !self.plant_read_bugs(message) {
+                return Ok(news);
+            }
+            let is_request = message.get_msg_type() == MessageType::MsgReadIndex;
+            ensure!(!is_request || message.term == 0, "peers refuse a read request with a term");
         }
         let (raft, ports, mut wants_flush) = (&mut self.raft, &mut self.ports, false);
         match task {
@@ -115,7 +124,9 @@ impl Process {
             Task::Leases(message) => self.leases.receive(message),
             Task::LeaseTimer(restarts) if restarts == self.restarts => self.on_lease_timer(),
             Task::LeaseTimer(_) => {}
-            Task::Watch(request) => self.watches.request(request),
+            Task::Watch(request) => self.watches.request(request, false, self.runtime.now()),
+            Task::WatchEagerly(request) => self.watches.request(request, true, self.runtime.now()),
+            Task::ProgressTimer => self.has_progress_timer = false,
             Task::Feed(fed) => self.watches.feed(fed),
             Task::HistoryScanned(outcome) => self.watches.finish_scan(Some(outcome)),
             Task::DiskNotice(peer, is_full) => {
@@ -174,12 +185,21 @@ impl Process {
             let outcome = scan.read(&self.watches.reader).expect("rows in memory can be read");
             self.runtime.post(Task::HistoryScanned(outcome));
         }
+        let now = self.runtime.now();
+        if let Some(due) = self.watches.notify_progress(|| now)
+            && !std::mem::replace(&mut self.has_progress_timer, true)
+        {
+            self.runtime.post_after((due - now).as_micros() as u64, Task::ProgressTimer);
+        }
     }
 
     pub fn open_watch_stream(&self, id: StreamId) -> server::Watching {
-        let hub = self.runtime.mailbox(Task::Watch);
+        let [hub, eager] = [Task::Watch, Task::WatchEagerly].map(|task| {
+            let mailbox = self.runtime.mailbox(task);
+            Arc::new(move |request| mailbox.send(request))
+        });
         let buffer = StreamBuffer::new(STREAM_RESPONSES_MAX, WatchPool::new(usize::MAX));
-        server::watch_stream(id, Arc::new(move |request| hub.send(request)), buffer)
+        server::watch_stream(id, hub, eager, buffer)
     }
 
     /// As if LeaseKeeper and WatchHub had panicked.

@@ -5,11 +5,12 @@ use super::store::PeerCall;
 use super::tasks::{Runtime, Task};
 use crate::bug::Bug;
 use crate::disk::{Disk, Engine};
+use bytes::Bytes;
 use rusd::simulation::{LogCompaction, Raft, RaftHandle, RaftIo, WalSynced};
 use rusd_base::clock::Clock as _;
 use rusd_base::ids::MemberId;
 use rusd_cluster::members::{Member, PeerChange};
-use rusd_pb::raftpb::{ConfState, Entry, Message, Snapshot, SnapshotMetadata};
+use rusd_pb::raftpb::{ConfState, Entry, Message, MessageType, Snapshot, SnapshotMetadata};
 use rusd_raft::{effect::WalWrite, node::Acknowledged};
 use rusd_testkit::TestRng;
 use std::collections::BTreeSet;
@@ -55,6 +56,8 @@ pub struct Ports {
     pub(super) runtime: Arc<Runtime>,
     pub(super) raft: RaftHandle,
     pub(super) read_context: Option<u64>,
+    /// The newest context in a heartbeat, for [`Bug::RequestConfirmsOtherReads`].
+    pub(super) heartbeat_context: Bytes,
     pub(super) chance: TestRng,
     pub(super) bug: Option<Bug>,
 }
@@ -91,6 +94,10 @@ impl Ports {
 
 impl RaftIo<Disk> for Ports {
     fn send(&mut self, messages: Vec<Message>) {
+        let is_heartbeat = |it: &&Message| it.get_msg_type() == MessageType::MsgHeartbeat;
+        if let Some(heartbeat) = messages.iter().rfind(is_heartbeat) {
+            self.heartbeat_context = heartbeat.context.clone();
+        }
         let dialed = messages.into_iter().filter(|message| self.dials(message.to));
         dialed.for_each(|message| self.runtime.post(Task::Send(message)));
     }

@@ -148,6 +148,7 @@ impl Process {
         // A third of all starts respond as etcd does.
         if (facts.seed + facts.incarnation + id).is_multiple_of(3) {
             driver.ack_commits();
+            driver.confirm_reads_by_heartbeats();
         }
         let publishers = server::Publishers::new(member, ClusterId(1));
         publishers.store.publish_recovered(&state, commit, term);
@@ -230,6 +231,7 @@ impl Process {
                 runtime: runtime.clone(),
                 raft: raft.clone(),
                 read_context: None,
+                heartbeat_context: Default::default(),
                 chance: TestRng::new(mix(facts.seed ^ mix(facts.id ^ facts.incarnation << 32))),
                 bug: facts.bug,
             },
@@ -245,6 +247,7 @@ impl Process {
             connected: Default::default(),
             ticks: 0,
             restarts: 0,
+            has_progress_timer: false,
             planted: None,
             is_wrong: false,
             runtime,

@@ -29,6 +29,9 @@ pub enum Task {
     /// It counts only if LeaseKeeper has had no more restarts than these.
     LeaseTimer(u64),
     Watch(WatchRequest),
+    /// The request for a watcher with eager progress notifications.
+    WatchEagerly(WatchRequest),
+    ProgressTimer,
     Feed(Fed),
     HistoryScanned(Outcome),
     /// A peer reports whether its disk is full.
@@ -61,7 +64,9 @@ impl Task {
             Raft(_) | Synced(_) | RaftTimer => Thread::Raft,
             Store(_) | SnapshotOpened(_) | StoreOpened(..) | StoreEvent(_) => Thread::Store,
             Leases(_) | LeaseTimer(_) => Thread::LeaseKeeper,
-            Watch(_) | Feed(_) | HistoryScanned(_) => Thread::WatchHub,
+            Watch(_) | WatchEagerly(_) | ProgressTimer | Feed(_) | HistoryScanned(_) => {
+                Thread::WatchHub
+            }
             DiskNotice(..) | NoticeResponse(..) => Thread::DiskKeeper,
             Send(_) | SendSnapshot(..) | Exit => return None,
         })

@@ -111,6 +111,17 @@ impl World {
         self.send_call(op, 0, id, Call::Renew(lease))
     }
 
+    /// A learner serves no linearizable read, but its Raft can ask for a read index all the same.
+    pub(super) fn read_index_at_learner(&mut self, id: u64) -> Check {
+        let is_wanted = self.plan.splits_readers && self.has_faults();
+        let Some(process) = self.process(id).filter(|it| is_wanted && it.status().is_learner)
+        else {
+            return Ok(());
+        };
+        let (raft, op) = (process.handle.clone(), self.clients.extra_op(0, self.now));
+        self.call(op, id, async move { raft.read_index().await.ok().and(None) }.boxed_local())
+    }
+
     pub(super) fn call(&mut self, op: u64, id: u64, response: Response) -> Check {
         self.calls.insert(op, (id, response));
         self.after(CALL_TIMEOUT, Event::Timeout(op));

@@ -65,6 +65,8 @@ enum Event {
     Timeout(u64),
     Fault,
     LoseProposals,
+    /// The first member transfers its leadership, if it leads, to the second.
+    Transfer(u64, u64),
     /// A member gets a fault that lasts until this time.
     Break(u64, LastingFault, u64),
     /// Time to call the members of the healed quorum.
@@ -336,6 +338,7 @@ impl World {
             Event::Client(client) => self.client(client)?,
             Event::Timeout(op) => self.finish(op, None),
             Event::Fault => self.fault()?,
+            Event::Transfer(from, to) => self.transfer(from, to)?,
             Event::LoseProposals => self.lose_proposals()?,
             Event::Break(id, fault, end) => self.begin_lasting_fault(id, fault, end),
             Event::Probe => self.probe_quorum()?,
@@ -362,6 +365,7 @@ impl World {
         }
         self.disarm_alarms(id)?;
         self.check_disk(id)?;
+        self.read_index_at_learner(id)?;
         if self.plan.snapshots {
             self.with(id, Process::run_checkpointer)?;
         }

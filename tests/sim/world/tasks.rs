@@ -31,6 +31,8 @@ const VOTES_PER_CRASH: u64 = 4;
 const CATCHUPS_PER_CRASH: u64 = 8;
 /// How often a disturbed read index arrives, on average.
 const READ_INDEX_COPIES: u64 = 8;
+/// In the seeds that have it, one in so many requests for a read index splits the network.
+const READS_PER_SPLIT: u64 = 20;
 
 /// The task that gives Raft a peer's message. A rejection is as good as a lost message.
 pub(super) fn step(message: Message) -> Task {
@@ -128,7 +130,11 @@ impl World {
             // Only Raft waits for the disk. What it has posted meanwhile comes first.
             node.threads[Thread::Raft as usize].1 = now + blocked + 1;
         }
+        self.checks.read_indexes.committed(after.committed);
         for (mut delay, task) in tasks {
+            if let Task::Send(message) = &task {
+                self.checks.read_indexes.sent(id, message)?;
+            }
             if self.plan.gathers && matches!(task, Task::Raft(ToRaft::Flush)) {
                 delay += self.chance.below(FLUSH_LATE_MAX);
             }
@@ -185,6 +191,7 @@ impl World {
             if self.has_faults() {
                 self.disturb_catching_up(&message);
                 self.disturb_reads(&message);
+                self.split_reader_off(&message);
             }
             self.post(to, step(message));
         }
@@ -232,6 +239,23 @@ impl World {
             let store = &mut self.node(message.to).threads[Thread::Store as usize];
             store.1 = store.1.max(now + delay);
             self.after(delay, Event::Deliver(message.clone()));
+        }
+    }
+
+    /// The worst network for a read that needs no heartbeats: the leader transfers its leadership,
+    /// and neither it nor the peer that reads hears of the election.
+    fn split_reader_off(&mut self, request: &Message) {
+        if !self.plan.splits_readers
+            || request.get_msg_type() != MessageType::MsgReadIndex
+            || !self.chance.one_in(READS_PER_SPLIT)
+        {
+            return;
+        }
+        let (pair, ids) = ([request.to, request.from], self.ids());
+        let others = Vec::from_iter(ids.iter().copied().filter(|id| !pair.contains(id)));
+        if let Some(successor) = self.any_of(&others) {
+            self.net.deafen(pair, &ids);
+            self.after(1, Event::Transfer(request.to, successor));
         }
     }
 

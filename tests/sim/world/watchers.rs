@@ -1,5 +1,5 @@
 //! Watchers of all keys. They read their streams at uneven times, and move on when their member
-//! stops serving.
+//! stops serving. Each stream also has a watcher of one key, with eager progress notifications.
 
 use super::{Event, World};
 use crate::bug::Bug;
@@ -13,6 +13,9 @@ const PAUSE_MAX: u64 = 100_000;
 const PAUSE_MAX_SLOW: u64 = 600_000;
 /// One in so many reads is slow, and one in so many is followed by a request for progress.
 const READS_PER_ODD_ONE: u64 = 5;
+/// The ID of the watcher of one key, and that key.
+const EAGER_ID: i64 = 1;
+const EAGER_KEY: &[u8] = b"k0";
 
 impl World {
     pub(super) fn watch(&mut self, watcher: u64) -> Check {
@@ -32,12 +35,24 @@ impl World {
                         let events =
                             item.events.iter().map(|it| (it.mod_revision, it.key.to_vec()));
                         self.note(item.revision as u64 ^ stream.number() << 20);
-                        self.checks.watches.gets(watcher, &Vec::from_iter(events))?;
+                        let (watches, events) = (&mut self.checks.watches, Vec::from_iter(events));
+                        if item.id != EAGER_ID {
+                            watches.gets(watcher, &events)?;
+                            continue;
+                        }
+                        for (revision, _) in events {
+                            watches.key_reaches(watcher, EAGER_KEY, revision, true)?;
+                        }
                     }
+                }
+                Notice::Progress { id: EAGER_ID, revision } => {
+                    self.count("eager progress");
+                    self.checks.watches.key_reaches(watcher, EAGER_KEY, revision, false)?;
                 }
                 Notice::Progress { revision: at, .. } => {
                     self.checks.watches.progress(watcher, at)?
                 }
+                Notice::Compacted { id: EAGER_ID, .. } => stream.cancel(EAGER_ID),
                 Notice::Compacted { compact_revision, .. } => {
                     self.checks.watches.skip(watcher, compact_revision);
                     return Ok(());
@@ -69,6 +84,8 @@ impl World {
         self.say(|| format!("watcher {watcher} goes to {id}, from revision {start}"));
         let stream = process.open_watch_stream(StreamId(self.streams));
         stream.create(0, start, Spec::new(&[0], &[0], false, false));
+        stream.create_eager(EAGER_ID, start, Spec::new(EAGER_KEY, &[], false, false));
+        self.checks.watches.key_starts(watcher, start);
         self.watchers.insert(watcher, (id, self.nodes[&id].incarnation, stream));
         self.with(id, |_| Ok(()))
     }

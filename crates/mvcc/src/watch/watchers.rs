@@ -553,6 +553,13 @@ impl Watchers {
         self.head.filter(|head| synced && self.has_begun(*slot, *head))
     }
 
+    /// [`Watchers::progress_of`], unless the watcher was given that revision already: by an event,
+    /// by catching up, or as the one at which it was created.
+    pub fn new_progress_of(&self, stream: StreamId, id: i64) -> Option<i64> {
+        let watcher = self.watcher(*self.streams.get(&stream)?.watchers.get(&id)?)?;
+        self.progress_of(stream, id).filter(|head| watcher.next <= *head)
+    }
+
     /// Streams whose wanted progress notice is due, with its revision.
     pub fn take_caught_up(&mut self) -> Vec<(StreamId, i64)> {
         let streams = std::mem::take(&mut self.caught_up);

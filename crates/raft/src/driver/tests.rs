@@ -97,7 +97,7 @@ pub(crate) fn run(node: &mut Driver<NoArchive>, outside: &mut Outside) -> ReadyO
 }
 
 /// The messages that a node sends while it does all that.
-fn sent(node: &mut Driver<NoArchive>) -> Vec<Message> {
+pub(crate) fn sent(node: &mut Driver<NoArchive>) -> Vec<Message> {
     let mut outside = Outside::default();
     run(node, &mut outside);
     outside.mail
@@ -107,7 +107,7 @@ pub(crate) fn message(kind: MessageType, from: u64, to: u64, term: u64) -> Messa
     Message { msg_type: kind as i32, from, to, term, ..Message::default() }
 }
 
-fn deliver(nodes: &mut [Driver<NoArchive>], mail: Vec<Message>) {
+pub(crate) fn deliver(nodes: &mut [Driver<NoArchive>], mail: Vec<Message>) {
     for message in mail {
         nodes[(message.to - 1) as usize].step(message).unwrap();
     }
@@ -115,7 +115,7 @@ fn deliver(nodes: &mut [Driver<NoArchive>], mail: Vec<Message>) {
 
 /// Delivers what the nodes say until nobody says anything; `lose` ends a message's way. What each
 /// applied, and the snapshots that were installed.
-fn talk(
+pub(crate) fn talk(
     nodes: &mut [Driver<NoArchive>],
     lose: impl Fn(&Message) -> bool,
 ) -> (Vec<Vec<Entry>>, Vec<Snapshot>) {
