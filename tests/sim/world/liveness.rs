@@ -60,6 +60,11 @@ impl LivenessPhase {
         self.quorum[watcher as usize % self.quorum.len()]
     }
 
+    /// Whether both members are in the healed quorum.
+    pub(super) fn has_healed_link(&self, from: u64, to: u64) -> bool {
+        self.quorum.contains(&from) && self.quorum.contains(&to)
+    }
+
     /// Records the end of an operation, which need not be a probe.
     pub(super) fn call_ended(&mut self, op: u64, answer: Option<&Answer>) {
         let has_succeeded = matches!(answer, Some(Answer::Applied(Ok(_)) | Answer::Read));

@@ -373,10 +373,12 @@ impl World {
         self.check_store(id)
     }
 
-    /// Whether a member finds nobody listening where another should be. Now and then it errs.
+    /// Whether a member finds nobody listening where another should be. Now and then it errs,
+    /// which is a fault of the link, and so not between the members of a healed quorum.
     fn refuses(&self, other: u64, id: u64) -> bool {
         let is_down = self.nodes.get(&other).is_some_and(|node| node.process.is_none());
-        is_down || (self.now / TICK + id).is_multiple_of(FALSE_REFUSAL_EVERY)
+        let is_healed = self.liveness.as_ref().is_some_and(|it| it.has_healed_link(id, other));
+        is_down || (!is_healed && (self.now / TICK + id).is_multiple_of(FALSE_REFUSAL_EVERY))
     }
 
     fn process(&self, id: u64) -> Option<&Process> {

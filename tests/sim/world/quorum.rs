@@ -65,15 +65,16 @@ impl World {
         Some(quorum)
     }
 
-    /// Whether the healthy members are still a majority, and include one of `quorum`. Changes that
-    /// were in no log yet may have ended that.
+    /// Whether the healthy members are still a majority, and include a voter of `quorum`: a learner
+    /// answers no probe. Changes that were in no log yet may have ended that.
     pub(super) fn is_still_quorum(&self, quorum: &[u64], broken: &BTreeSet<u64>) -> bool {
         let is_healthy = |id: &u64| !broken.contains(id) && self.is_intact(*id);
         let members = quorum.iter().filter(|id| self.checks.members.is_one(**id));
         let applied =
             members.filter_map(|id| self.process(*id)).map(|it| it.members().conf_state());
-        let mut all = applied.chain([self.checks.members.newest().1]).map(|it| it.voters);
-        quorum.iter().any(|id| self.checks.members.is_one(*id))
-            && all.all(|voters| voters.is_empty() || is_majority(&voters, is_healthy))
+        let committed = self.checks.members.newest().1;
+        let has_voter = quorum.iter().any(|id| committed.voters.contains(id));
+        let mut all = applied.chain([committed]).map(|it| it.voters);
+        has_voter && all.all(|voters| voters.is_empty() || is_majority(&voters, is_healthy))
     }
 }
