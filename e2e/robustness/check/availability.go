@@ -41,14 +41,14 @@ const (
 	allBackups     Metric = "Backups"
 	objectCalls    Metric = "Calls to leases, users and roles"
 	exemptReads    Metric = "Lease reads exempt around elections"
-	undecided      Metric = "Keys and objects whose check timed out"
+	shortened      Metric = "Keys and objects whose check timed out"
 	CopiesServed   Metric = "Copies served"
 	CopiesUnusable Metric = "Copies that neither server could use"
 )
 
 var (
 	Availability = []Metric{FailedCalls, WriteGap, WatchSilence, CancelledWatches, LostSessions, OrphanedLockKeys, LateLeases, StaleBackups, FailedBackups}
-	Volume       = []Metric{allCalls, allEvents, allLeases, allLocks, allBackups, objectCalls, exemptReads, undecided, CopiesServed, CopiesUnusable}
+	Volume       = []Metric{allCalls, allEvents, allLeases, allLocks, allBackups, objectCalls, exemptReads, shortened, CopiesServed, CopiesUnusable}
 )
 
 // IsDuration reports whether the metric is a maximum in seconds, and not a sum.

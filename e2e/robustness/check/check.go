@@ -63,9 +63,12 @@ func (c *checker) checkObjects() {
 	for _, detail := range result.Violations {
 		c.violate(history.NotLinearizable, "%s", detail)
 	}
+	for _, object := range result.Undecided {
+		c.violate(history.NoVerdict, "the search for an order of the calls to %s timed out", object)
+	}
 	c.counts.Add(AnyClient, objectCalls, float64(len(c.Objects)))
 	c.counts.Add(AnyClient, exemptReads, float64(result.Exempt))
-	c.counts.Add(AnyClient, undecided, float64(result.Undecided))
+	c.counts.Add(AnyClient, shortened, float64(result.Shortened))
 }
 
 // checkWatches requires of each watcher exactly the events of the log, in order.

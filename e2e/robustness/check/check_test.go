@@ -163,7 +163,7 @@ func TestEachCheckerFindsItsDamage(t *testing.T) {
 				h := record(seed)
 				damage(h)
 				found, counts := History(h, rules)
-				if want == "" && len(found) > 0 || counts[AnyClient][undecided] > 0 ||
+				if want == "" && len(found) > 0 || counts[AnyClient][shortened] > 0 ||
 					want != "" && !slices.ContainsFunc(found, func(v history.Violation) bool { return v.Property == want }) {
 					t.Fatalf("%s, seed %d: want %q, got %v", name, seed, want, found)
 				}

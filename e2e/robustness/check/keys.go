@@ -11,6 +11,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"rusd/e2e/robustness/history"
+	"rusd/e2e/robustness/search"
 )
 
 const (
@@ -40,11 +41,20 @@ func (c *checker) checkKeys() {
 	}
 	deadline := time.Now().Add(orderTimeout)
 	for key, calls := range byKey {
-		switch porcupine.CheckOperationsTimeout(registerModel, calls, max(time.Until(deadline), orderTimeoutMin)) {
+		// The calls are sorted by revision, and a read needs the write of its own.
+		prefix := func(n int) []porcupine.Operation {
+			last := calls[n-1].Input.(history.Op).Revision
+			return calls[:sort.Search(len(calls), func(i int) bool { return calls[i].Input.(history.Op).Revision > last })]
+		}
+		result := search.Run(registerModel, calls, max(time.Until(deadline), orderTimeoutMin), prefix)
+		if result.Shortened {
+			c.counts.Add(AnyClient, shortened, 1)
+		}
+		switch result.Verdict {
 		case porcupine.Illegal:
 			c.violate(history.NotLinearizable, "the %d calls to %s are not linearizable", len(calls), key)
 		case porcupine.Unknown:
-			c.counts.Add(AnyClient, undecided, 1)
+			c.violate(history.NoVerdict, "the search for an order of the %d calls to %s timed out", len(calls), key)
 		}
 	}
 }

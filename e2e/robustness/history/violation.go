@@ -22,11 +22,14 @@ const (
 	// Unavailable and FailedAction are timeouts, which an overloaded machine can cause too.
 	Unavailable  Property = "Failures to recover"
 	FailedAction Property = "Failed operator actions"
+	// NoVerdict is a search for an order that timed out on every length of its history.
+	NoVerdict Property = "Keys and objects without a verdict"
 )
 
 // Properties are in the order of their gravity.
 var Properties = []Property{
 	LostWrite, NotLinearizable, WrongEvent, LockHeldTwice, EarlyExpiry, StaleBackup, WrongData, WrongMembership, Crash, Unavailable, FailedAction,
+	NoVerdict,
 }
 
 // Violation is one wrong result.

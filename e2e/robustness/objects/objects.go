@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+
 	"github.com/gogo/protobuf/proto"
+	"rusd/e2e/robustness/search"
 )
 
 // Op is one request to a lease, or to a user and its role. Each such object has a small state of its own, so its
@@ -114,8 +116,10 @@ func (t stableTerms) covers(op Op) bool {
 // Result is the result of Check.
 type Result struct {
 	Violations []string
-	// Undecided counts the objects whose check ran out of time.
-	Undecided int
+	// Shortened counts the objects whose whole history took too long to check.
+	Shortened int
+	// Undecided names those of them whose shorter histories did too.
+	Undecided []string
 	// Exempt counts the leader-local reads that were left out because the leader was changing.
 	Exempt int
 }
@@ -138,32 +142,41 @@ func Check(ops []Op, limit time.Duration) (result Result) {
 		histories[op.object] = append(histories[op.object], porcupine.Operation{Input: op, Call: op.call, Return: ret})
 	}
 	for object, history := range histories {
-		switch porcupine.CheckOperationsTimeout(objectModel, history, limit) {
+		slices.SortFunc(history, func(a, b porcupine.Operation) int { return cmp.Compare(a.Return, b.Return) })
+		found := search.Run(objectModel, history, limit, func(n int) []porcupine.Operation { return prefix(history, n) })
+		if found.Shortened {
+			result.Shortened++
+		}
+		switch found.Verdict {
 		case porcupine.Illegal:
 			result.Violations = append(result.Violations, object+" is not linearizable:"+describeIllegal(history, limit))
 		case porcupine.Unknown:
-			result.Undecided++
+			result.Undecided = append(result.Undecided, object)
 		}
 	}
 	return result
 }
 
+// prefix returns a history, which is sorted by return, as it stood when n operations had returned.
+func prefix(history []porcupine.Operation, n int) []porcupine.Operation {
+	// Operations that return later are still pending at that moment.
+	ops := slices.Clone(history)
+	for i := n; i < len(ops); i++ {
+		op := ops[i].Input.(Op)
+		op.outcome = unknownOutcome
+		ops[i].Input, ops[i].Return = op, math.MaxInt64
+	}
+	return slices.DeleteFunc(ops, func(op porcupine.Operation) bool { return op.Call > history[n-1].Return })
+}
+
 // illegalOpsShown operations of a history that is not linearizable are printed.
 const illegalOpsShown = 8
 
-// describeIllegal lists the last operations up to the first response that no order can explain.
+// describeIllegal lists the last operations up to the first response that no order can explain. The history is
+// sorted by return.
 func describeIllegal(history []porcupine.Operation, limit time.Duration) (text string) {
-	slices.SortFunc(history, func(a, b porcupine.Operation) int { return cmp.Compare(a.Return, b.Return) })
 	end := sort.Search(len(history), func(last int) bool {
-		// Operations that return later are still pending at that moment.
-		prefix := slices.Clone(history)
-		for i := last + 1; i < len(prefix); i++ {
-			op := prefix[i].Input.(Op)
-			op.outcome = unknownOutcome
-			prefix[i].Input, prefix[i].Return = op, math.MaxInt64
-		}
-		prefix = slices.DeleteFunc(prefix, func(op porcupine.Operation) bool { return op.Call > history[last].Return })
-		return porcupine.CheckOperationsTimeout(objectModel, prefix, limit) == porcupine.Illegal
+		return porcupine.CheckOperationsTimeout(objectModel, prefix(history, last+1), limit) == porcupine.Illegal
 	})
 	end = min(end+1, len(history))
 	for _, op := range history[max(0, end-illegalOpsShown):end] {

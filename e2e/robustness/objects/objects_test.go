@@ -63,7 +63,7 @@ func TestCheckOnSequentialHistories(t *testing.T) {
 		{"role keeps a revoked permission", false, []sent{role, {grantRead, succeeded}, {revokePermission, succeeded}, {roleGet, "permission [READ]"}}},
 	} {
 		result := Check(oneAfterAnother(test.requests...), time.Minute)
-		if legal := len(result.Violations) == 0; legal != test.legal || result.Exempt > 0 || result.Undecided > 0 {
+		if legal := len(result.Violations) == 0; legal != test.legal || result.Exempt > 0 || result.Shortened > 0 {
 			t.Errorf("%s: %+v", test.name, result)
 		}
 	}
@@ -84,7 +84,7 @@ func TestCheckAcceptsOverlappingRequests(t *testing.T) {
 			}
 			ops = append(ops, op)
 		}
-		if result := Check(ops, time.Minute); len(result.Violations) > 0 || result.Undecided > 0 {
+		if result := Check(ops, time.Minute); len(result.Violations) > 0 || result.Shortened > 0 {
 			t.Errorf("seed %d: %+v", seed, result)
 		}
 	}
