@@ -135,7 +135,8 @@ func TestPublishWritesBothTables(t *testing.T) {
 	r := play(t, context.Background(), root, all)
 	r.publishComplete(all)
 	pages := shell(t, root, "cat README.md docs/testing.md docs/release.json")
-	for _, want := range []string{"| **3.5.17** | 6 | 5 | 5 |\n| Tier 1: smoke | 3 | 2 | 2 |\n\nAll 2 checks", "| `suite` | passed |", r.record.Commit} {
+	for _, want := range []string{"| **3.5.17** | 6 | 5 | 5 |\n| Tier 1: smoke | 3 | 2 | 2 |\n| Tier 2: these and all others | 6 | 5 | 5 |\n\nAll 2 checks",
+		"All 2 checks have passed on", r.record.Commit} {
 		if !strings.Contains(pages, want) {
 			t.Errorf("the pages lack %q", want)
 		}
@@ -157,7 +158,7 @@ func TestPartialResultShowsWhatFailedAndWhatDidNotRun(t *testing.T) {
 	root := repository(t)
 	all := []check{build, {name: "old", suite: "3.6", script: "echo '" + report + `' >"$OUT/old.json"; false`}, {name: "new", suite: "3.7"}}
 	play(t, context.Background(), root, all[:2], "old").publish(all)
-	requirePages(t, root, "| **3.6.17** | 5 | 5 | 4 |\n| **3.7** | | | not run |", "1 of the 3 checks of", "| `old` | **failed** |",
+	requirePages(t, root, "| **3.6.17** | 5 | 5 | 4 |\n| **3.7** | | | not run |", "1 of the 3 checks of", "**Failed:** `old`.",
 		"Not run on that commit: `new`.", "Failed: `old`.")
 }
 
@@ -182,7 +183,10 @@ func TestContinueOnAnotherMachineRunsOnlyWhatIsMissing(t *testing.T) {
 		t.Errorf("after a stop, %v would run again", pending)
 	}
 	r.publishComplete(all)
-	requirePages(t, second, "All 4 checks have passed on `"+began.head[:10], "ran on 2 builds", "| `suite` | passed | 0 | 1 |")
+	requirePages(t, second, "All 4 checks have passed on `"+began.head[:10], "ran on 2 builds")
+	if failures := r.record.Checks["suite"].Failures; failures != 1 {
+		t.Errorf("the record has %d failed runs of the suite, and not 1", failures)
+	}
 }
 
 func TestContinueRejectsOtherChanges(t *testing.T) {

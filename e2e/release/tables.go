@@ -28,6 +28,8 @@ func suiteTable(r *record, all []check) string {
 			for _, tier := range suite.Tiers[:len(suite.Tiers)-1] {
 				text += fmt.Sprintf("| Tier %d: %s | %d | %d | %d |\n", tier.Tier, tier.Name, tier.Tests, tier.Run, tier.Passed)
 			}
+			last := suite.Tiers[len(suite.Tiers)-1].Tier
+			text += fmt.Sprintf("| Tier %d: these and all others | %d | %d | %d |\n", last, counted+len(suite.Apart), counted, suite.Passed)
 		}
 	}
 	text += fmt.Sprintf("\n%s checks of [`make release-check`](docs/testing.md#releases) have passed on that commit.\n", r.share(all))
@@ -39,22 +41,22 @@ func suiteTable(r *record, all []check) string {
 
 // checkTable is the testing page's part of the result.
 func checkTable(r *record, all []check) string {
-	text := fmt.Sprintf("%s checks have passed on `%.10s`, with %s cores. [release.json](release.json) also names the tests that\n"+
-		"etcd fails or skips.", r.share(all), r.Commit, r.cores())
+	text := fmt.Sprintf("%s checks have passed on `%.10s`, with %s cores. [release.json](release.json) has each one's time and failed\n"+
+		"runs, and the tests that etcd fails or skips.", r.share(all), r.Commit, r.cores())
 	if builds := len(r.distinct(func(o outcome) string { return o.ProgramSHA256 })); builds > 1 {
 		text += fmt.Sprintf(" The checks ran on %d builds of that commit.", builds)
 	}
-	text += "\n\n| Check | Result | Seconds | Failed runs |\n|---|---|--:|--:|\n"
-	var notRun []string
+	text += "\n"
+	var failed, notRun []string
 	for _, c := range all {
-		switch o := r.Checks[c.name]; {
-		case o.Passed:
-			text += fmt.Sprintf("| `%s` | passed | %d | %d |\n", c.name, o.Seconds, o.Failures)
-		case o.hasFailed():
-			text += fmt.Sprintf("| `%s` | **failed** | %d | %d |\n", c.name, o.Seconds, o.Failures)
-		default:
+		if o := r.Checks[c.name]; o.hasFailed() {
+			failed = append(failed, "`"+c.name+"`")
+		} else if !o.Passed {
 			notRun = append(notRun, "`"+c.name+"`")
 		}
+	}
+	if len(failed) > 0 {
+		text += "\n**Failed:** " + strings.Join(failed, ", ") + ".\n"
 	}
 	if len(notRun) > 0 {
 		text += "\nNot run on that commit: " + strings.Join(notRun, ", ") + ".\n"
