@@ -38,12 +38,29 @@ const (
 var (
 	podsResource = schema.GroupResource{Resource: "pods"}
 	errInjected  = errors.New("injected failure")
+	versioner    storage.APIObjectVersioner
 )
+
+func newPod() runtime.Object     { return &example.Pod{} }
+func newPodList() runtime.Object { return &example.PodList{} }
+
+func leaseConfig() etcd3.LeaseManagerConfig {
+	config := etcd3.NewDefaultLeaseManagerConfig()
+	config.ReuseDurationSeconds = 1 // The TTL tests wait for the lease to expire.
+	return config
+}
+
+// closingStore stands for etcd3's store, whose type is private.
+type closingStore interface {
+	storage.Interface
+	Close()
+}
 
 // A fixture is kube-apiserver's etcd3 store on a new server, with the hooks that the tests need.
 type fixture struct {
 	storage.Interface
-	client *kubernetes.Client
+	client    *kubernetes.Client
+	compactor etcd3.Compactor
 	// ranges and lists record the store's requests.
 	ranges *storagetesting.KVRecorder
 	lists  *storagetesting.KubernetesRecorder
@@ -71,12 +88,8 @@ func newFixture(t *testing.T, serverFlags ...string) *fixture {
 	// With an interval of zero the compactor only watches for the compactions of others.
 	compactor := etcd3.NewCompactor(f.client.Client, 0, clock.RealClock{}, nil)
 	t.Cleanup(compactor.Stop)
-	leases := etcd3.NewDefaultLeaseManagerConfig()
-	leases.ReuseDurationSeconds = 1 // The TTL tests wait for the lease to expire.
-	var versioner storage.APIObjectVersioner
-	store, err := etcd3.New(f.client, compactor, f.codec,
-		func() runtime.Object { return &example.Pod{} }, func() runtime.Object { return &example.PodList{} },
-		"", podsPrefix, podsResource, f.transformer, leases, etcd3.NewDefaultDecoder(f.codec, versioner), versioner)
+	f.compactor = compactor
+	store, err := f.newStore()
 	must(t, err)
 	t.Cleanup(store.Close)
 	f.Interface = store

@@ -49,12 +49,11 @@ var (
 	frequentProgress = []string{"--watch-progress-notify-interval=1s"}
 )
 
-// cases are all tests of the package but RunTestOptionalWatchBookmarksWithCorrectResourceVersion, which is for the
-// watch cache.
+// cases and releaseCases are all tests of the package but RunTestOptionalWatchBookmarksWithCorrectResourceVersion,
+// which is for the watch cache.
 var cases = []testCase{
 	{name: "CreateWithTTL", run: plain(st.RunTestCreateWithTTL)},
 	{name: "CreateWithKeyExist", run: plain(st.RunTestCreateWithKeyExist)},
-	{name: "Get", run: plain(st.RunTestGet)},
 	{name: "UnconditionalDelete", run: plain(st.RunTestUnconditionalDelete)},
 	{name: "ConditionalDelete", run: plain(st.RunTestConditionalDelete)},
 	{name: "DeleteWithSuggestion", run: plain(st.RunTestDeleteWithSuggestion)},
@@ -78,7 +77,6 @@ var cases = []testCase{
 	{name: "DelayedWatchDelivery", run: plain(st.RunTestDelayedWatchDelivery)},
 	{name: "WatchContextCancel", run: plain(st.RunTestWatchContextCancel)},
 	{name: "WatcherTimeout", run: plain(st.RunTestWatcherTimeout)},
-	{name: "WatchDeleteEventObjectHaveLatestRV", run: plain(st.RunTestWatchDeleteEventObjectHaveLatestRV)},
 	{name: "WatchInitializationSignal", run: plain(st.RunTestWatchInitializationSignal)},
 	{name: "ClusterScopedWatch", run: plain(st.RunTestClusterScopedWatch)},
 	{name: "NamespaceScopedWatch", run: plain(st.RunTestNamespaceScopedWatch)},
@@ -156,7 +154,7 @@ var cases = []testCase{
 // STORAGE_TESTS selects the cases whose name contains it.
 func TestStorage(t *testing.T) {
 	only := os.Getenv("STORAGE_TESTS")
-	selected := slices.DeleteFunc(slices.Clone(cases), func(c testCase) bool { return !strings.Contains(c.name, only) })
+	selected := slices.DeleteFunc(slices.Concat(cases, releaseCases), func(c testCase) bool { return !strings.Contains(c.name, only) })
 	if len(selected) == 0 {
 		t.Fatalf("no test's name contains %q", only)
 	}
