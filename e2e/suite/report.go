@@ -147,8 +147,8 @@ func finish(o options, r *report, stopped bool) int {
 		for _, t := range r.Tests {
 			_, known := must.seconds[t.Test]
 			switch {
-			// The upgrade tests skip without an older etcd.
-			case known && t.Result == skip && o.lastRelease == "":
+			// The upgrade tests skip without an older etcd, which only the first suite cannot build.
+			case known && t.Result == skip && o.lastRelease == "" && o.suite.minor == first:
 			case known && t.Result != pass:
 				r.Lost = append(r.Lost, t.Test)
 			case !known && t.Result == pass:

@@ -277,7 +277,7 @@ func runOne(going context.Context, o options, s *suite, name string, round int, 
 		r.Why = "timed out after " + deadline.String()
 	case err != nil && !onlyHarmless(text):
 		r.Why = whyFailed(text, err)
-	case strings.Contains(text, "--- SKIP: "+test+" "):
+	case strings.Contains(text, "--- SKIP: "+test+" "), allSubtestsSkipped(test, text):
 		r.Result = skip
 	case strings.Contains(text, "--- PASS: "+test+" "):
 		r.Result = pass
@@ -285,6 +285,23 @@ func runOne(going context.Context, o options, s *suite, name string, round int, 
 		r.Why = "ended without a verdict"
 	}
 	return r
+}
+
+// subtestResult is a line in which go test gives the result and the name of a subtest.
+var subtestResult = regexp.MustCompile(`(?m)^ +--- (PASS|FAIL|SKIP): (\S+) \(`)
+
+// allSubtestsSkipped tells whether a test has subtests, and each of the innermost was skipped. Go calls that a pass.
+func allSubtestsSkipped(test, text string) bool {
+	results := subtestResult.FindAllStringSubmatch(text, -1)
+	for i, line := range results {
+		// A subtest's own subtests follow it.
+		isInnermost := i+1 == len(results) || !strings.HasPrefix(results[i+1][2], line[2]+"/")
+		if isInnermost && line[1] != "SKIP" {
+			return false
+		}
+	}
+	// The end of a long log may lack the first results.
+	return len(results) > 0 && strings.Contains(text, "--- PASS: "+test+" ")
 }
 
 // corrupting are the tests that change a member's database behind its back: an alarm there is a true one.

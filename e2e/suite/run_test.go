@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -59,6 +60,9 @@ func TestOnlyATestThatTheLeakCheckSkippedIsStartedAgain(t *testing.T) {
 		leak    = "echo '    leak.go:113: Found leaked goroutined BEFORE test appears to have leaked :'; "
 		skipped = "echo '--- SKIP: TestX (0.46s)'"
 	)
+	subtests := func(results ...string) string {
+		return "echo '--- PASS: TestX (1s)'; printf '    --- %s (0s)\\n' '" + strings.Join(results, "' '") + "'"
+	}
 	for name, c := range map[string]struct {
 		script        string
 		times, starts int
@@ -68,6 +72,8 @@ func TestOnlyATestThatTheLeakCheckSkippedIsStartedAgain(t *testing.T) {
 		"a leak every time": {leak + skipped, 99, maxStarts, skip},
 		"another skip":      {skipped, 1, 1, skip},
 		"a failure":         {leak + "exit 1", 1, 1, fail},
+		"skipped subtests":  {subtests("SKIP: TestX/a", "PASS: TestX/b", "SKIP: TestX/b/c"), 1, 1, skip},
+		"a passed subtest":  {subtests("SKIP: TestX/a", "PASS: TestX/b", "SKIP: TestX/bc"), 1, 1, pass},
 	} {
 		dir := t.TempDir()
 		o := options{e2e: dir, suite: edition{minor: first, packages: []string{"e2e"}}, deadline: time.Minute}
