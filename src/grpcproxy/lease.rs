@@ -3,7 +3,7 @@
 
 use super::metadata::Caller;
 use futures_util::future::{BoxFuture, Shared};
-use futures_util::stream::{self, BoxStream};
+use futures_util::stream::{self, BoxStream, FuturesUnordered};
 use futures_util::{FutureExt as _, StreamExt as _};
 use http::Request;
 use parking_lot::Mutex;
@@ -25,7 +25,7 @@ use tonic::{Code, Response, Status, Streaming};
 const RENEWAL_SERVES: Duration = Duration::from_millis(500);
 /// Renewals on their way for one client's stream.
 const RENEWALS_MAX: usize = 64;
-/// Members asked for one renewal while they cannot be reached or have no leader.
+/// Members asked for one renewal while they cannot be reached, have no leader or are silent.
 const ATTEMPTS: usize = 3;
 
 type Renewed = Result<rpc::LeaseKeepAliveResponse, Status>;
@@ -75,22 +75,29 @@ impl Renewals {
     }
 }
 
+/// Renews a lease. The next member is asked when one is unavailable, and also when those asked are
+/// silent for [`RENEWAL_SERVES`]: a renewal can be repeated, and one that is late costs a session.
 async fn ask(members: Members, caller: Caller, id: i64) -> Renewed {
+    let mut attempts = members.rotation().take(ATTEMPTS).map(|it| ask_member(it, &caller, id));
+    let mut pending = FuturesUnordered::from_iter(attempts.next());
     let mut last = Status::unavailable("there is no connection available");
-    for _ in 0..ATTEMPTS {
-        let question = stream::once(ready(rpc::LeaseKeepAliveRequest { id }));
-        let mut client = LeaseClient::new(members.clone());
-        let renewed = async {
-            let mut answers = client.lease_keep_alive(caller.asks(question)).await?.into_inner();
-            let ended = || Status::unavailable("the member has ended the stream");
-            answers.message().await?.ok_or_else(ended)
-        };
-        match renewed.await {
-            Err(status) if status.code() == Code::Unavailable => last = status,
-            renewed => return renewed,
+    loop {
+        match tokio::time::timeout(RENEWAL_SERVES, pending.next()).await {
+            Ok(Some(Err(status))) if status.code() == Code::Unavailable => last = status,
+            Ok(Some(renewed)) => return renewed,
+            Ok(None) => return Err(last),
+            // A slow member is not helped by a second request.
+            Err(_) if pending.len() >= members.endpoints().len() => continue,
+            Err(_) => {}
         }
+        pending.extend(attempts.next());
     }
-    Err(last)
+}
+
+async fn ask_member(member: Members, caller: &Caller, id: i64) -> Renewed {
+    let requests = caller.asks(stream::once(ready(rpc::LeaseKeepAliveRequest { id })));
+    let mut responses = LeaseClient::new(member).lease_keep_alive(requests).await?.into_inner();
+    responses.message().await?.ok_or_else(|| Status::unavailable("the member has ended the stream"))
 }
 
 struct Service(Arc<Renewals>);

@@ -1,8 +1,9 @@
 //! `grpc-proxy start` before members that come and go.
 
-use super::daemon::{Member, cluster, grpc_proxy, single};
+use super::daemon::{Member, cluster, grpc_proxy, roles, single};
 use super::watch::{read, shares_a_large_event, watch};
 use rusd::pb::etcdserverpb as rpc;
+use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -103,6 +104,25 @@ async fn keep_alives_of_a_lease_are_joined() {
     // The proxy's page of metrics is the member's.
     let renewals = proxy.metric(&format!("grpc_server_msg_received_total{labels}")).await.unwrap();
     assert!(renewals.parse::<usize>().unwrap() < CLIENTS / 2, "{renewals} renewals");
+}
+
+#[tokio::test]
+async fn a_silent_member_holds_up_no_renewal() {
+    /// One for each member, twice over, so that the silent one is sure to be asked first.
+    const LEASES: i64 = 6;
+    let members = cluster(3, "").await;
+    let proxy = proxy(&members, &[]).await;
+    for id in 1..=LEASES {
+        proxy.grant(id, 600).await;
+    }
+    let [_, follower, _] = roles(&members).await;
+    members[follower].signal(Signal::STOP);
+    for id in 1..=LEASES {
+        let requests = tokio_stream::iter([rpc::LeaseKeepAliveRequest { id }]);
+        let mut responses = proxy.lease().lease_keep_alive(requests).await.unwrap().into_inner();
+        let response = tokio::time::timeout(PATIENCE, responses.message()).await;
+        assert_eq!(response.expect("no response").unwrap().unwrap().ttl, 600);
+    }
 }
 
 #[tokio::test]

@@ -38,7 +38,12 @@ type Sender = SendRequest<Body>;
 
 /// See the module. Clones are the same members.
 #[derive(Clone)]
-pub struct Members(Arc<Roster>);
+pub struct Members {
+    roster: Arc<Roster>,
+    /// The position in the list at which each call looks for a member. With `None`, calls take
+    /// turns.
+    first: Option<usize>,
+}
 
 /// Who they are, and whose turn is next.
 struct Roster {
@@ -107,23 +112,23 @@ impl Members {
             turn: AtomicUsize::default(),
             changed: watch::Sender::new(()),
         };
-        let members = Members(Arc::new(roster));
+        let members = Members { roster: Arc::new(roster), first: None };
         members.set_endpoints(endpoints);
         members
     }
 
     pub fn endpoints(&self) -> Vec<String> {
-        self.0.list.load().iter().map(|member| member.endpoint.clone()).collect()
+        self.roster.list.load().iter().map(|member| member.endpoint.clone()).collect()
     }
 
     /// Their URLs, which a client can ask for web pages.
     pub fn urls(&self) -> Vec<String> {
-        self.0.list.load().iter().map(|member| member.url.to_string()).collect()
+        self.roster.list.load().iter().map(|member| member.url.to_string()).collect()
     }
 
     /// Other endpoints from now on. Calls to members that are not among them go on.
     pub fn set_endpoints(&self, endpoints: &[String]) {
-        let roster = &self.0;
+        let roster = &self.roster;
         let old = roster.list.load();
         let kept = |endpoint: &String| old.iter().find(|member| member.endpoint == *endpoint);
         let member = |endpoint: &String| match kept(endpoint) {
@@ -134,10 +139,18 @@ impl Members {
         roster.changed.send_replace(());
     }
 
+    /// Endless clients, each of which prefers the member after that of the one before. Concurrent
+    /// attempts at one call so reach different members, whatever other calls are made meanwhile.
+    pub fn rotation(&self) -> impl Iterator<Item = Members> + use<> {
+        let (roster, turn) =
+            (self.roster.clone(), self.roster.turn.fetch_add(1, Ordering::Relaxed));
+        (0..).map(move |at| Members { roster: roster.clone(), first: Some(turn.wrapping_add(at)) })
+    }
+
     /// The next member that is connected and not among `tried`. Avoided members come last.
     fn next(&self, tried: &Tried) -> Option<(Arc<Member>, Sender)> {
-        let list = self.0.list.load();
-        let turn = self.0.turn.fetch_add(1, Ordering::Relaxed);
+        let list = self.roster.list.load();
+        let turn = self.first.unwrap_or_else(|| self.roster.turn.fetch_add(1, Ordering::Relaxed));
         let in_turn = (0..list.len()).map(|at| &list[turn.wrapping_add(at) % list.len()]);
         let left = in_turn.filter(|member| !tried.has(member));
         let preferred = left.clone().filter(|member| !member.is_avoided());
@@ -148,7 +161,7 @@ impl Members {
         if let Some(found) = self.next(tried) {
             return Ok(found);
         }
-        let mut changed = self.0.changed.subscribe();
+        let mut changed = self.roster.changed.subscribe();
         let connected = async {
             loop {
                 if let Some(found) = self.next(tried) {
@@ -164,7 +177,7 @@ impl Members {
 
     /// grpc-go's text, with the reason of one member.
     fn unreachable(&self) -> Status {
-        let list = self.0.list.load();
+        let list = self.roster.list.load();
         match list.iter().find_map(|member| member.failure()) {
             Some(why) => Status::unavailable(format!(
                 "connection error: desc = \"transport: Error while dialing: {why}\""
