@@ -16,18 +16,26 @@ const (
 	updatesLine = "– update"
 )
 
+// Names of the cases with an API server.
+const (
+	nearAPIServer    = "kube-apiserver at a follower: list"
+	distantAPIServer = "kube-apiserver at a follower, peers +15 ms each way: list"
+)
+
 // apiServerRows measure a real kube-apiserver at a follower. Their total is the length of the measured phase in seconds.
 func apiServerRows(seconds int) []row {
-	newRow := func(name string, delays delay.Config) row {
+	newRow := func(name string, delays delay.Config, goals ...goal) row {
 		return row{
-			name: name, members: 3, total: seconds, delays: delays, own: apiServerLatencies, as: goalsEtcd, asked: true,
+			name: name, members: 3, total: seconds, delays: delays, own: apiServerLatencies, as: goalsEtcd, asked: true, goals: goals,
 			// As kubeadm sets it.
 			flags: []string{"--watch-progress-notify-interval=5s"},
 		}
 	}
 	return []row{
-		newRow("kube-apiserver at a follower: list", delay.Config{}),
-		newRow("kube-apiserver at a follower, peers +15 ms each way: list", regionDelays),
+		newRow(nearAPIServer, delay.Config{}, goal{"", p50, 5, absolute}),
+		// An update takes two round trips on both servers.
+		newRow(distantAPIServer, regionDelays, goal{"", p50, 42, absolute}, goal{getsLine, p50, 38, absolute},
+			goal{updatesLine, p50, 1 + margin, ofEtcd}),
 	}
 }
 

@@ -28,6 +28,9 @@ func pacedName(nodes int) string {
 	return fmt.Sprintf("Kubernetes: 3 members, %s nodes", rounded(float64(nodes)))
 }
 
+// name138 names the same case with Kubernetes 1.38's traffic.
+func name138(name string) string { return strings.Replace(name, "Kubernetes", "Kubernetes 1.38", 1) }
+
 // The delays of the cases with a network disk or distant members.
 var (
 	slowDiskDelays = delay.Config{Fsync: 8 * time.Millisecond}
@@ -65,12 +68,17 @@ func kubernetesRows(nodes, seconds int) []row {
 		return r
 	}
 	as138 := func(r row) row {
-		r.name = strings.Replace(r.name, "Kubernetes", "Kubernetes 1.38", 1)
-		r.kubernetes.Traffic, r.asked = k8s.Traffic138, true
+		r.name, r.kubernetes.Traffic = name138(r.name), k8s.Traffic138
+		return r
+	}
+	onRequest := func(r row) row {
+		r.asked = true
 		return r
 	}
 	cpu, written := goal{"", cpuPerThousand, 0.4, ofEtcd}, goal{"", devicePerThousand, 1, ofEtcd}
 	return []row{
+		as138(newRow(pacedName(nodes), 3, k8s.Config{Nodes: nodes, Pods: usualPods})),
+		as138(delayed(slowDiskDelays)),
 		newRow(pacedName(nodes), 3, k8s.Config{Nodes: nodes, Pods: usualPods}, goal{"", cpuPerThousand, 0.5, ofEtcd}, written,
 			goal{"", p99, 10, absolute}, goal{"", contextSwitches, 20, absolute}),
 		{name: lowerBoundName(nodes), total: seconds, kubernetes: &k8s.Config{Nodes: nodes}, serverless: lowerBound, alone: true},
@@ -84,9 +92,8 @@ func kubernetesRows(nodes, seconds int) []row {
 		newRow(unpacedSingle, 1, unpaced(usualPods), goal{"", cpuPerThousand, 1.0 / 6, ofEtcd}),
 		// The same cost as with fewer pods, within the noise of a run.
 		newRow(unpacedLarge, 1, unpaced(150_000), goal{"", cpuPerThousand, 1.1, unpacedSingle}),
-		as138(newRow(pacedName(nodes), 3, k8s.Config{Nodes: nodes, Pods: usualPods})),
-		as138(delayed(regionDelays)),
-		as138(newRow(unpacedSingle, 1, unpaced(usualPods))),
+		onRequest(as138(delayed(regionDelays))),
+		onRequest(as138(newRow(unpacedSingle, 1, unpaced(usualPods)))),
 	}
 }
 

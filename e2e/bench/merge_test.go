@@ -19,8 +19,8 @@ func resultsAt(commit string, cpu float64, rows ...string) results {
 }
 
 func TestMergeReplacesWholeRowsAndLabelsEachFigure(t *testing.T) {
-	merged := resultsAt("aaa", 1, lonePut, manyPuts, largeCluster).merge(resultsAt("bbb", 2, manyPuts)).
-		merge(resultsAt("ccc", 3, manyPuts, largeCluster)).merge(resultsAt("ddd", 4, largeCluster))
+	merged := resultsAt("aaa", 1, lonePut, manyPuts, largeCluster138).merge(resultsAt("bbb", 2, manyPuts)).
+		merge(resultsAt("ccc", 3, manyPuts, largeCluster138)).merge(resultsAt("ddd", 4, largeCluster138))
 	if len(merged.Samples) != 9 || len(merged.Merged) != 2 {
 		t.Errorf("%d samples and %d merged runs, want 9 and 2", len(merged.Samples), len(merged.Merged))
 	}

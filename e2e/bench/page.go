@@ -51,9 +51,24 @@ var (
 	slowDiskCluster = delayedName(defaultNodes, slowDiskDelays)
 	zonedCluster    = delayedName(defaultNodes, zoneDelays)
 	distantCluster  = delayedName(defaultNodes, regionDelays)
+
+	largeCluster138    = name138(largeCluster)
+	slowDiskCluster138 = name138(slowDiskCluster)
 )
 
 var sections = []section{
+	{title: "Kubernetes 1.38", text: "The Kubernetes workload below, with that release's calls: transactions have no else " +
+		"branch, watches have no previous values, and a read gets the revision and waits until its client's watch has reached " +
+		"it. The figures of nodes that lead this page have these calls, and the others those of older releases.", figures: []selection{
+		{"1.38, 5,000 nodes: CPU time per call", largeCluster138, "", cpuPerThousand},
+		{"1.38, 5,000 nodes: write p99", largeCluster138, "", p99},
+		{"1.38, 5,000 nodes: consistent read median", largeCluster138, readsLine, p50},
+		{"1.38, fsync +8 ms: write median", slowDiskCluster138, "", p50},
+		{"1.38, fsync +8 ms: consistent read median", slowDiskCluster138, readsLine, p50},
+	}},
+	{title: "Behind a real API server", text: "kube-apiserver 1.37 uses one follower of three. Clients update lease objects, " +
+		"list a resource that nobody writes, and get its object, each 50 times a second. Figures are medians at those clients.",
+		figures: apiServerFigures},
 	{title: "Kubernetes workload", text: "Each node renews a lease object of 500 bytes every 10 s. For every ten " +
 		"renewals there are two updates of 6 KiB pods, two new events and two reads, of which one in 50 lists a namespace of " +
 		"100 pods: 5,000 nodes make 800 calls a second. Writes are compare-and-swap transactions, and three clients watch all " +
@@ -156,7 +171,15 @@ var sections = []section{
 
 // The page always shows these figures.
 var (
-	mediumCPU     = selection{"2,000 nodes: CPU time per call", mediumCluster, "", cpuPerThousand}
+	mediumCPU = selection{"2,000 nodes: CPU time per call", mediumCluster, "", cpuPerThousand}
+	// readmeCPU is the README's figure.
+	readmeCPU        = selection{"1.38, 2,000 nodes, fsync +8 ms: CPU time per call", slowDiskCluster138, "", cpuPerThousand}
+	apiServerFigures = []selection{
+		{"List of a quiet resource", nearAPIServer, "", p50},
+		{"30 ms round trip between members: list", distantAPIServer, "", p50},
+		{"30 ms round trip between members: get", distantAPIServer, getsLine, p50},
+		{"30 ms round trip between members: update", distantAPIServer, updatesLine, p50},
+	}
 	memoryFigures = []selection{
 		{"5,000 nodes: anonymous memory at the end", kubernetesMemory, "", anonymousMemory},
 		{"5,000 nodes: with the page cache", kubernetesMemory, "", groupMemory},
@@ -173,9 +196,9 @@ var (
 
 // headlines are the ten figures that lead the page, and make the README's chart.
 var headlines = []selection{
-	{"Median write, 2,000 nodes, fsync +8 ms", slowDiskCluster, "", p50},
-	{"CPU time per call, 5,000 Kubernetes nodes", largeCluster, "", cpuPerThousand},
-	{"RSS with mapped files, 5,000 nodes", largeCluster, "", peakMemory},
+	{"Median write, 2,000 nodes, fsync +8 ms", slowDiskCluster138, "", p50},
+	{"CPU time per call, 5,000 Kubernetes nodes", largeCluster138, "", cpuPerThousand},
+	{"RSS with mapped files, 5,000 nodes", largeCluster138, "", peakMemory},
 	{"CPU time per put, 1 client", lonePut, "", cpuPerThousand},
 	{"CPU time per put, 1,000 clients", manyPuts, "", cpuPerThousand},
 	{"Page out of 300,000 keys, median", smallPages, "", p50},
@@ -298,7 +321,10 @@ func render(r results) map[string]string {
 	leading := r.selected(headlines)
 	var page strings.Builder
 	page.WriteString(pageHead + r.table(leading))
-	if figures := r.selected(slices.Concat([]selection{mediumCPU}, memoryFigures, maintenanceFigures)); len(figures) > 0 {
+	if figures := r.selected(apiServerFigures); len(figures) > 0 {
+		page.WriteString("\n## Behind a real API server\n\n" + r.table(figures))
+	}
+	if figures := r.selected(slices.Concat([]selection{readmeCPU, mediumCPU}, memoryFigures, maintenanceFigures)); len(figures) > 0 {
 		page.WriteString("\n## CPU, memory and requested maintenance\n\n" + r.table(figures))
 	}
 	var noBetter []comparison
