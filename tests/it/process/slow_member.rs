@@ -287,10 +287,14 @@ async fn former_leader_that_was_paused_forwards_a_renewal_without_catching_up() 
 #[tokio::test]
 async fn proxy_does_not_join_renewals_to_one_that_hangs() {
     let all = cluster().await;
-    let mut proxy = grpc_proxy(&all, &[]);
+    let [leader, _, paused] = roles(&all).await.map(|at| &all[at]);
+    // A renewal hangs only if all three endpoints that it tries do.
+    let endpoints = [paused, paused, paused, leader];
+    let endpoints = endpoints.map(|member| format!("127.0.0.1:{}", member.client_port));
+    let mut proxy = grpc_proxy(&all, &["--endpoints", &endpoints.join(",")]);
     proxy.run("").await;
     proxy.grant(1, LONG).await;
-    all[roles(&all).await[2]].signal(Signal::STOP);
+    paused.signal(Signal::STOP);
     let is_renewed = async || matches!(timeout(MOMENT, renew(&proxy, 1)).await, Ok(Ok(LONG)));
     proxy.until("at the paused member", async || !is_renewed().await).await;
     proxy.until("renewed", is_renewed).await;
