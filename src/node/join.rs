@@ -5,7 +5,7 @@
 use crate::node::resolve;
 use rusd_base::clock::{Clock, SystemClock};
 use rusd_base::ids::{ClusterId, MemberId};
-use rusd_base::release;
+use rusd_base::release::{self, Release};
 use rusd_base::url::Url;
 use rusd_cluster::members::Member;
 use rusd_cluster::version::{self, Version};
@@ -68,14 +68,13 @@ pub fn existing(config: &Config, ask: &dyn Ask) -> Result<JoinedCluster, String>
     let own = own_id(&config.initial_cluster, &config.name, &members, equal)
         .map_err(|why| format!("error validating peerURLs of cluster {cluster}: {why}"))?;
     let others: Vec<&Member> = members.iter().filter(|other| other.id != own.0).collect();
-    if !is_joinable(&others, ask) {
-        return Err("incompatible with current running cluster".to_owned());
-    }
+    check_versions(&others, ask)
+        .map_err(|why| format!("incompatible with current running cluster: {why}"))?;
     Ok(JoinedCluster { own, cluster, members })
 }
 
-/// Whether the emulated release may join the cluster of these members.
-pub fn is_joinable(others: &[&Member], ask: &dyn Ask) -> bool {
+/// Fails, with a remedy, unless the emulated release may join the cluster of these members.
+pub fn check_versions(others: &[&Member], ask: &dyn Ask) -> Result<(), String> {
     let Some(version) = Version::parse(release::name()) else { unreachable!("three numbers") };
     compatible(version, others, ask)
 }
@@ -138,8 +137,9 @@ fn own_id(
 /// What counts is the version its cluster has decided on. A cluster of one that has just been told
 /// of this member may not have decided: it cannot before this member votes. There its server's own
 /// version counts, because a cluster never decides on a version above its members'.
-fn compatible(own: Version, others: &[&Member], ask: &dyn Ask) -> bool {
-    let (lowest, highest) = match downgrade_enabled(others, ask) {
+fn compatible(own: Version, others: &[&Member], ask: &dyn Ask) -> Result<(), String> {
+    let is_downgrading = downgrade_enabled(others, ask);
+    let (lowest, highest) = match is_downgrading {
         true => (own.above(), own.above()),
         false => (version::LOWEST, own),
     };
@@ -156,17 +156,31 @@ fn compatible(own: Version, others: &[&Member], ask: &dyn Ask) -> bool {
             continue;
         };
         if version < lowest || version > highest || own.skips(version) {
+            let advice = version_advice(&server, is_downgrading);
             tracing::warn!(
                 "remote-member-id" = %member.id,
                 "remote-member-server-version" = server,
                 "remote-member-cluster-version" = cluster,
+                advice,
                 "cluster version of remote member is not compatible"
             );
-            return false;
+            return Err(advice);
         }
         fits = true;
     }
-    fits
+    if fits { Ok(()) } else { Err("no member reports its version".to_owned()) }
+}
+
+/// What to do about a cluster that cannot be joined, in which a member runs the release `server`.
+fn version_advice(server: &str, is_downgrading: bool) -> String {
+    let remedy = if is_downgrading {
+        "The cluster is being downgraded: set --etcd-version to the target's release".to_owned()
+    } else if Release::parse(server).is_ok() {
+        format!("Set --etcd-version={server}")
+    } else {
+        format!("--etcd-version can be {}", Vec::from_iter(release::minor_names()).join(", "))
+    };
+    format!("a member runs etcd {server}, and this one emulates {}. {remedy}", release::name())
 }
 
 /// By the first member that answers, which asks a quorum.
@@ -279,15 +293,28 @@ mod tests {
             let members: Vec<&Member> = members.iter().collect();
             let own = Version { major: 3, minor: 5 };
             let ask = Versions(versions.to_vec(), Ok(false));
-            assert_eq!(compatible(own, &members, &ask), want, "{versions:?}");
+            assert_eq!(compatible(own, &members, &ask).is_ok(), want, "{versions:?}");
             let ask = Versions(versions.to_vec(), Err(()));
-            assert_eq!(compatible(own, &members, &ask), want, "{versions:?}");
+            assert_eq!(compatible(own, &members, &ask).is_ok(), want, "{versions:?}");
             // Under way down from 3.6, to this member's version.
             let ask = Versions(versions.to_vec(), Ok(true));
             let is_above = |version: &Result<&str, ()>| version.is_ok_and(|v| v.contains("3.6"));
             let all_above = versions.iter().all(is_above);
-            assert_eq!(compatible(own, &members, &ask), all_above, "{versions:?}");
+            assert_eq!(compatible(own, &members, &ask).is_ok(), all_above, "{versions:?}");
         }
+    }
+
+    #[test]
+    fn the_error_names_the_flag_and_the_release_of_the_members() {
+        let member = there(1, &["http://a:0"]);
+        let error = |version, is_downgrading| {
+            let ask = Versions(vec![version], Ok(is_downgrading));
+            compatible(Version { major: 3, minor: 5 }, &[&member], &ask).unwrap_err()
+        };
+        assert!(error(Ok("not_decided of 3.6.18"), false).ends_with("Set --etcd-version=3.6.18"));
+        assert!(error(Ok("not_decided of 4.0.0"), false).ends_with("can be 3.5, 3.6, 3.7"));
+        assert!(error(Ok("not_decided of 3.7.5"), true).contains("is being downgraded"));
+        assert_eq!(error(Err(()), false), "no member reports its version");
     }
 
     #[test]

@@ -78,8 +78,7 @@ impl SelfJoin<'_> {
         let urls = others.iter().flat_map(|member| &member.peer_urls);
         let urls = Vec::from_iter(urls.filter_map(|url| Url::parse(url).ok()));
         let peers = glue::AskPeers::new(self.connector.clone());
-        let is_joinable = move || Ok(join::is_joinable(&Vec::from_iter(&others), &peers));
-        if blocking(is_joinable).await == Ok(true) {
+        if blocking(move || join::check_versions(&Vec::from_iter(&others), &peers)).await.is_ok() {
             return Ok(());
         }
         Err(match rusd_rafthttp::get_version(&self.connector, &urls, join::VERSION_TIMEOUT).await {
