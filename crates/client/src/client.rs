@@ -13,11 +13,12 @@ use rpc::watch_request::RequestUnion;
 use rusd_base::error::Error;
 use rusd_pb::etcdserverpb as rpc;
 use rusd_pb::mvccpb::KeyValue;
+use rusd_pb::rusdpb::learner_client::LearnerClient;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::metadata::AsciiMetadataValue;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 /// Errors after which a new login helps. The member has not executed such a call.
 const STALE_TOKEN: [Error; 3] = [Error::InvalidAuthToken, Error::AuthOldRevision, Error::UserEmpty];
@@ -36,6 +37,8 @@ pub struct Stored {
 pub struct Client {
     members: Members,
     login: Option<Login>,
+    /// Where it logs in.
+    login_members: Members,
     login_timeout: Duration,
     timeout: Duration,
     /// Empty before the first login. Holds `None` if the cluster has authentication disabled.
@@ -45,7 +48,8 @@ pub struct Client {
 impl Client {
     /// A client without a user. `timeout` applies to each call.
     pub fn new(members: Members, timeout: Duration) -> Client {
-        Client { members, login: None, login_timeout: timeout, timeout, token: None.into() }
+        let (login_members, token) = (members.clone(), None.into());
+        Client { members, login: None, login_members, login_timeout: timeout, timeout, token }
     }
 
     /// Starts to connect to `endpoints`, which replace those of `options`. Needs a tokio runtime.
@@ -63,6 +67,11 @@ impl Client {
         self.login = Some(Login { name: name.to_owned(), password: password.to_owned() });
         self.login_timeout = timeout;
         self.token.store(None);
+    }
+
+    /// Has it get its tokens from `voters`, since a learner accepts no login.
+    pub fn with_login_at(self, voters: Members) -> Client {
+        Client { login_members: voters, ..self }
     }
 
     pub fn members(&self) -> &Members {
@@ -154,6 +163,22 @@ impl Client {
         self.unary(timeout, rpc::HashKvRequest { revision }, hash).await
     }
 
+    /// [`Client::hash_kv`] at a learner. Only rusd serves that.
+    pub async fn learner_hash_kv(
+        &self,
+        revision: i64,
+        timeout: Duration,
+    ) -> Result<rpc::HashKvResponse, String> {
+        let hash = async |members, request| LearnerClient::new(members).hash_kv(request).await;
+        match self.call(timeout, || rpc::HashKvRequest { revision }, hash).await {
+            Ok(response) => Ok(response.into_inner()),
+            Err(status) if status.code() == Code::Unimplemented => {
+                Err("etcd and older releases of rusd hash no store as learners".to_owned())
+            }
+            Err(status) => Err(message(status)),
+        }
+    }
+
     /// Makes a call with one request and one response. See [`Client::call`].
     pub async fn unary<Q: Clone, R>(
         &self,
@@ -196,7 +221,7 @@ impl Client {
         if let Some(token) = self.token.load_full() {
             return Ok(token.as_ref().clone());
         }
-        let mut auth = AuthClient::new(self.members.clone());
+        let mut auth = AuthClient::new(self.login_members.clone());
         let login = auth.authenticate(rpc::AuthenticateRequest { name, password });
         let token = match within(self.login_timeout, login).await {
             Ok(response) => {

@@ -103,6 +103,7 @@ static METHODS: &[Method] = &numbered([
     method("grpc.health.v1.Health", "Watch", Kind::ServerStream),
     method("rusdpb.Stats", "Stats", Kind::Unary),
     method("rusdpb.Monitor", "Report", Kind::Unary),
+    method("rusdpb.Learner", "HashKV", Kind::Unary),
     method("etcdserverpb.KV", "RangeStream", Kind::ServerStream),
 ]);
 

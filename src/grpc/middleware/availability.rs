@@ -94,7 +94,8 @@ pub(super) fn kind_of(method: &Method) -> CallKind {
         ("etcdserverpb.Maintenance", "Snapshot") => CallKind::Snapshot,
         ("etcdserverpb.KV", "Range" | "RangeStream" | "Txn")
         | ("etcdserverpb.Cluster", "MemberList")
-        | ("etcdserverpb.Maintenance", "Hash" | "HashKV" | "Defragment") => CallKind::Local,
+        | ("etcdserverpb.Maintenance", "Hash" | "HashKV" | "Defragment")
+        | ("rusdpb.Learner", _) => CallKind::Local,
         _ => CallKind::Replicated,
     }
 }

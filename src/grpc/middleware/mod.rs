@@ -211,7 +211,7 @@ fn served_by_learner(method: &Method) -> bool {
         (method.service, method.name),
         ("etcdserverpb.Maintenance", "Status" | "Snapshot")
             | ("etcdserverpb.KV", "Range")
-            | ("rusdpb.Stats" | "rusdpb.Monitor" | "grpc.health.v1.Health", _)
+            | ("rusdpb.Stats" | "rusdpb.Monitor" | "rusdpb.Learner" | "grpc.health.v1.Health", _)
     )
 }
 

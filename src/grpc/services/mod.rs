@@ -6,6 +6,7 @@ pub mod election;
 pub mod health;
 mod keep_alive;
 pub mod kv;
+mod learner;
 pub mod lease;
 mod local_client;
 pub mod lock;
@@ -32,7 +33,7 @@ use rusd_pb::etcdserverpb::{
     lease_server::LeaseServer, maintenance_server::MaintenanceServer, watch_server::WatchServer,
 };
 use rusd_pb::methods::{self, Kind, Lookup};
-use rusd_pb::rusdpb::monitor_server::MonitorServer;
+use rusd_pb::rusdpb::{learner_server::LearnerServer, monitor_server::MonitorServer};
 use rusd_pb::{health::health_server::HealthServer, rusdpb::stats_server::StatsServer};
 use rusd_pb::{v3electionpb::election_server::ElectionServer, v3lockpb::lock_server::LockServer};
 use rusd_state::apply::Reply;
@@ -66,6 +67,7 @@ struct Servers {
     health: HealthServer<health::Service>,
     stats: StatsServer<stats::Service>,
     monitor: MonitorServer<stats::Service>,
+    learner: LearnerServer<learner::Service>,
 }
 
 impl Services {
@@ -94,6 +96,7 @@ impl Services {
             health: serve!(HealthServer, health::Service),
             stats: serve!(StatsServer, stats::Service::new),
             monitor: serve!(MonitorServer, stats::Service::new),
+            learner: serve!(LearnerServer, learner::Service),
             context,
         }))
     }
@@ -175,6 +178,7 @@ impl Services {
                 "grpc.health.v1.Health" => servers.health.clone().call(request),
                 "rusdpb.Stats" => servers.stats.clone().call(request),
                 "rusdpb.Monitor" => servers.monitor.clone().call(request),
+                "rusdpb.Learner" => servers.learner.clone().call(request),
                 other => return status::unknown_service(other).into_http(),
             };
             let Ok(response) = response.await;

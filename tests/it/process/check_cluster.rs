@@ -3,8 +3,10 @@
 
 use super::command::rusd;
 use super::corruption::corrupt;
-use super::daemon::{Member, members, single, start};
+use super::daemon::{Member, joiner, members, single, start};
+use super::membership::try_add;
 use rusd::pb::etcdserverpb as rpc;
+use rusd::pb::rusdpb::learner_client::LearnerClient;
 use std::process::Command;
 
 /// Waits until a check by way of this member says all of that; its exit code.
@@ -60,6 +62,40 @@ async fn check_reports_a_missing_leader_although_it_cannot_log_in() {
         all[0].measures("etcd_server_has_leader", "0").await;
         rusd(["check", "--user=root:secret"], &env).expect(2, "has no leader");
     }
+}
+
+#[tokio::test]
+async fn a_learner_joins_with_the_advised_release_and_is_compared_with_the_voters() {
+    let flags = ["--etcd-version=3.6.5", "--strict-reconfig-check=false", "--bcrypt-cost=4"];
+    let voter = start(members(1, &flags), "").await.remove(0);
+    voter.put("key", "value").await.unwrap();
+    let mut learner = joiner("trial", &[&voter]);
+    try_add(&voter, &learner.peer_url, true).await.unwrap();
+    learner.fails("Set --etcd-version=3.6.5").await;
+    learner.more("--etcd-version", "3.6.5");
+    learner.start("");
+    learner.logged("ready to serve client requests").await;
+    let same = "the learner trial holds the same as m0 up to revision 2";
+    assert_eq!(says(&voter, &[same, "as a learner, 0 entries behind"]).await, Some(1));
+    let rejected = learner.maintenance().hash_kv(rpc::HashKvRequest::default()).await.unwrap_err();
+    assert!(rejected.message().contains("not supported for learner"), "{rejected}");
+
+    corrupt(&mut learner).await;
+    learner.start("");
+    let differs = "the store of the learner trial differs";
+    assert_eq!(says(&voter, &[differs]).await, Some(2));
+
+    // The learner accepts no login, and no call without one.
+    let password = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&password, "secret").unwrap();
+    let endpoint = format!("127.0.0.1:{}", voter.client_port);
+    let env = [("ETCDCTL_ENDPOINTS", endpoint.as_str())];
+    let file = password.path().to_str().unwrap();
+    rusd(["cluster", "enable-auth", "--root-password-file", file], &env).expect(0, "");
+    rusd(["check", "--user=root:secret"], &env).expect(2, differs);
+    let anonymous =
+        LearnerClient::new(learner.channel()).hash_kv(rpc::HashKvRequest::default()).await;
+    assert!(anonymous.unwrap_err().message().contains("user name is empty"));
 }
 
 #[test]

@@ -49,7 +49,7 @@ pub type Finding = (Urgency, String);
 pub fn of(survey: &Survey) -> Vec<Finding> {
     let mut all = Vec::from_iter(survey.leaderless.iter().map(|url| no_leader(url)));
     for seen in &survey.members {
-        all.extend(learner(seen, survey.committed));
+        all.extend(learner(seen, survey));
         match &seen.status {
             Ok(status) => {
                 all.extend(standing(seen, status, survey.committed));
@@ -96,7 +96,11 @@ fn standing(seen: &Seen, status: &rpc::StatusResponse, committed: u64) -> Option
         let next = "Look at its disk, its processors and its way to the leader";
         return Some((Urgency::Soon, format!("{name} lags by {lag} entries. {next}")));
     }
-    let role = if status.leader == seen.listed.id { "leads" } else { "follows" };
+    let role = match seen.listed.is_learner {
+        true => format!("follows as a learner, {lag} entries behind"),
+        false if status.leader == seen.listed.id => "leads".to_owned(),
+        false => "follows".to_owned(),
+    };
     (status.leader != 0).then(|| (Urgency::Fine, format!("{name} {role}, and {server}")))
 }
 
@@ -111,17 +115,29 @@ fn server(seen: &Seen, version: &str) -> String {
     }
 }
 
-fn learner(seen: &Seen, committed: u64) -> Option<Finding> {
-    let id = MemberId(seen.listed.id);
+fn learner(seen: &Seen, survey: &Survey) -> Option<Finding> {
+    let (id, committed) = (MemberId(seen.listed.id), survey.committed);
     let rest = match &seen.status {
         _ if !seen.listed.is_learner => return None,
         Ok(status) if committed.saturating_sub(status.raft_applied_index) > LAG_ENTRIES_MAX => {
             return None;
         }
+        Ok(_) if differs_from_voters(seen, survey) => return None,
         Ok(_) => format!("has caught up. To have it vote: etcdctl member promote {id}"),
         Err(why) => format!("does not answer ({why}). Start it, or: etcdctl member remove {id}"),
     };
     Some((Urgency::Soon, format!("the learner {} {rest}", name(seen))))
+}
+
+/// Whether a learner's hash can be compared with those of some voters, and equals none.
+fn differs_from_voters(learner: &Seen, survey: &Survey) -> bool {
+    let Ok(own) = &learner.hash else { return false };
+    let voters = survey.members.iter().filter(|seen| !seen.listed.is_learner);
+    let mut hashes = voters
+        .flat_map(|seen| &seen.hash)
+        .filter(|hash| hash.compact_revision == own.compact_revision)
+        .peekable();
+    hashes.peek().is_some() && hashes.all(|hash| hash.hash != own.hash)
 }
 
 fn no_leader(member: &str) -> Finding {
@@ -185,16 +201,23 @@ fn measures(seen: &Seen, status: &rpc::StatusResponse) -> Vec<Finding> {
     all
 }
 
-/// Hashes can be compared where the same is compacted.
+/// Compares the stores. Hashes can be compared where the same is compacted. Learners are compared
+/// with the voters, and have no say in which store is right.
 fn stores(survey: &Survey) -> Vec<Finding> {
     let voters = || survey.members.iter().filter(|seen| !seen.listed.is_learner);
     let (mut all, revision) = (Vec::new(), survey.revision);
     let compacted = voters().flat_map(|seen| &seen.hash).map(|hash| hash.compact_revision).max();
     let mut alike = BTreeMap::<u32, Vec<String>>::new();
-    for seen in voters().filter(|seen| seen.status.is_ok()) {
+    let mut learners = Vec::new();
+    for seen in survey.members.iter().filter(|seen| seen.status.is_ok()) {
         match &seen.hash {
-            Ok(hash) if Some(hash.compact_revision) == compacted => {
-                alike.entry(hash.hash).or_default().push(name(seen))
+            Ok(hash) if Some(hash.compact_revision) == compacted => match seen.listed.is_learner {
+                true => learners.push((name(seen), hash.hash)),
+                false => alike.entry(hash.hash).or_default().push(name(seen)),
+            },
+            Ok(_) if compacted.is_none() => {
+                let text = format!("the store of {}: no voter returned a hash", name(seen));
+                all.push((Urgency::Unknown, text));
             }
             other => {
                 let why = other.as_ref().err().map_or("a compaction came between", String::as_str);
@@ -202,6 +225,7 @@ fn stores(survey: &Survey) -> Vec<Finding> {
             }
         }
     }
+    all.extend(learners.iter().map(|(name, hash)| learner_store(name, alike.get(hash), revision)));
     let mut groups: Vec<Vec<String>> = alike.into_values().collect();
     groups.sort_by_key(Vec::len);
     let Some(most) = groups.pop() else { return all };
@@ -217,6 +241,17 @@ fn stores(survey: &Survey) -> Vec<Finding> {
         all.push((Urgency::Fine, format!("{these} hold the same up to revision {revision}")));
     }
     all
+}
+
+/// `voters` are those with the learner's hash.
+fn learner_store(name: &str, voters: Option<&Vec<String>>, revision: i64) -> Finding {
+    let Some(voters) = voters else {
+        let next = "Do not promote it. Remove it, and add it anew with an empty data directory";
+        let text = format!("the store of the learner {name} differs from that of the voters");
+        return (Urgency::Now, format!("{text} at revision {revision}. {next}"));
+    };
+    let text = format!("the learner {name} holds the same as {}", voters.join(", "));
+    (Urgency::Fine, format!("{text} up to revision {revision}"))
 }
 
 /// A member without the others' rules, such as an etcd, lets its clients exceed them.
@@ -317,6 +352,22 @@ mod tests {
     }
 
     #[test]
+    fn a_learner_has_no_say_in_which_store_is_right() {
+        let mut survey = sound();
+        survey.members[2].listed.is_learner = true;
+        survey.members[0].hash.as_mut().unwrap().hash = 1;
+        let has = |survey: &Survey, text| of(survey).iter().any(|(_, it)| it.contains(text));
+        assert!(has(&survey, "No majority agrees"));
+        assert!(has(&survey, "the learner m3 holds the same as m2 "));
+
+        let mut survey = sound();
+        survey.members[2].listed.is_learner = true;
+        survey.members[2].hash.as_mut().unwrap().compact_revision = 5;
+        assert!(has(&survey, "m1, m2 hold the same"));
+        assert!(has(&survey, "the store of m3: a compaction came between"));
+    }
+
+    #[test]
     fn each_trouble_is_named_and_no_other() {
         finds("now m1 does not answer (down)", |m1, _| m1.status = Err("down".into()));
         finds("now m1 has no leader", |m1, _| {
@@ -337,6 +388,10 @@ mod tests {
             m1.page.as_mut().unwrap().clock = Some(5.0..6.1)
         });
         finds("soon the learner m1 has caught up", |m1, _| m1.listed.is_learner = true);
+        finds("now the store of the learner m1 differs", |m1, _| {
+            m1.listed.is_learner = true;
+            m1.hash.as_mut().unwrap().hash = 1;
+        });
         finds("soon m1 lags by 2000", |_, survey| {
             survey.committed = 2000;
             let others = survey.members.iter_mut().flat_map(|seen| &mut seen.status);

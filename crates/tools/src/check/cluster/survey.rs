@@ -3,8 +3,9 @@
 use crate::member_metrics::MemberMetrics;
 use futures_util::future::join_all;
 use rusd_base::clock::{Clock as _, SystemClock};
+use rusd_base::error::Error;
 use rusd_base::url::Url;
-use rusd_client::{Client, ConnectOptions};
+use rusd_client::{Client, ConnectOptions, Members};
 use rusd_pb::etcdserverpb as rpc;
 use rusd_transport::tls::{Connector, TlsInfo};
 use std::cell::Cell;
@@ -14,6 +15,8 @@ use std::time::Duration;
 
 /// A member reads its whole store for a hash.
 const HASH_TIMEOUT: Duration = Duration::from_secs(120);
+/// The pause between two requests for the hash of a learner that has not reached the revision.
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(50);
 /// How the series begin in which a rusd tells of its files of certificates.
 const EXPIRY_SERIES: &str = "rusd_certificate_expiry_timestamp_seconds{file=\"";
 
@@ -63,18 +66,19 @@ pub async fn take(access: &ConnectOptions, progress: &Cell<(u64, u64)>) -> Resul
     let tls = access.tls();
     tls.client_config(&[]).map_err(|error| error.to_string())?;
     let asker = Asker { access, tls };
-    let given = join_all(access.endpoints.iter().map(|endpoint| asker.reach(endpoint))).await;
-    let list = match member_list(access, &given).await {
-        Ok(list) => list,
+    let given = join_all(access.endpoints.iter().map(|endpoint| asker.reach(endpoint, None))).await;
+    let (list, voter) = match member_list(access, &given).await {
+        Ok(found) => found,
         Err(error) => return leaderless_survey(access).await.ok_or(error),
     };
     let cluster_id = list.header.unwrap_or_default().cluster_id;
     let (ours, strangers): (Vec<_>, Vec<_>) =
         given.into_iter().flatten().partition(|one| one.header.cluster_id == cluster_id);
     let mut ours = BTreeMap::from_iter(ours.into_iter().map(|one| (one.header.member_id, one)));
-    let all =
-        join_all(list.members.iter().map(|member| asker.find(member, ours.remove(&member.id))))
-            .await;
+    let finds = list.members.iter().map(|member| {
+        asker.find(member, ours.remove(&member.id), member.is_learner.then_some(&voter))
+    });
+    let all = join_all(finds).await;
 
     let voters = all.iter().zip(&list.members).filter(|(_, member)| !member.is_learner);
     let revisions = voters.filter_map(|(one, _)| Some(one.as_ref().ok()?.header.revision));
@@ -113,15 +117,16 @@ async fn leaderless_survey(access: &ConnectOptions) -> Option<Survey> {
     (!leaderless.is_empty()).then(|| Survey { leaderless, ..Survey::default() })
 }
 
+/// The first member list, and the endpoint that returned it. That is a voter: learners return none.
 async fn member_list(
     access: &ConnectOptions,
     given: &[Result<Reached, String>],
-) -> Result<rpc::MemberListResponse, String> {
+) -> Result<(rpc::MemberListResponse, Members), String> {
     let mut refusals = Vec::new();
     for one in given {
         match one {
             Ok(one) => match one.member_list(access).await {
-                Ok(list) => return Ok(list),
+                Ok(list) => return Ok((list, one.client.members().clone())),
                 Err(error) => refusals.push(format!("{}: {error}", one.url)),
             },
             Err(error) => refusals.push(error.clone()),
@@ -143,10 +148,18 @@ impl Reached {
     }
 }
 
+fn with_login_at(client: Client, voter: Option<&Members>) -> Client {
+    match voter {
+        Some(voter) => client.with_login_at(voter.clone()),
+        None => client,
+    }
+}
+
 impl Asker<'_> {
-    async fn reach(&self, endpoint: &str) -> Result<Reached, String> {
+    /// Logs in at `voter`, if that is given, and else at the endpoint.
+    async fn reach(&self, endpoint: &str, voter: Option<&Members>) -> Result<Reached, String> {
         let client = Client::connect(self.access, &[endpoint.to_owned()]);
-        let client = client.map_err(|error| error.to_string())?;
+        let client = with_login_at(client.map_err(|error| error.to_string())?, voter);
         let url = client.members().urls().concat();
         let status = match client.status().await {
             Ok(status) => status,
@@ -164,15 +177,22 @@ impl Asker<'_> {
     }
 
     /// At the endpoint that was given for a member, or else at those that it advertises.
-    async fn find(&self, member: &rpc::Member, given: Option<Reached>) -> Result<Reached, String> {
+    async fn find(
+        &self,
+        member: &rpc::Member,
+        given: Option<Reached>,
+        voter: Option<&Members>,
+    ) -> Result<Reached, String> {
+        let given = given.map(|one| Reached { client: with_login_at(one.client, voter), ..one });
         let mut found = given.ok_or_else(|| "it has never started".to_owned());
         for url in &member.client_ur_ls {
             if found.is_err() {
-                found =
-                    self.reach(url).await.and_then(|one| match one.header.member_id == member.id {
+                found = self.reach(url, voter).await.and_then(|one| {
+                    match one.header.member_id == member.id {
                         true => Ok(one),
                         false => Err(format!("another member answers at {url}")),
-                    });
+                    }
+                });
             }
         }
         found
@@ -186,17 +206,39 @@ impl Asker<'_> {
     ) -> Seen {
         match reached {
             Ok(Reached { client, url, .. }) => Seen {
-                listed,
                 status: client.status().await,
-                hash: client.hash_kv(revision, HASH_TIMEOUT).await,
+                hash: match listed.is_learner {
+                    true => self.learner_hash(&client, revision).await,
+                    false => client.hash_kv(revision, HASH_TIMEOUT).await,
+                },
                 // Behind the hash, which has met any damage that there is.
                 page: MemberMetrics::at(self.access, &url).await,
+                listed,
             },
             Err(why) => {
                 // It may run, and only lack the leader for a login.
                 let page = MemberMetrics::of(self.access, &listed).await;
                 Seen { listed, status: Err(why.clone()), hash: Err(why), page }
             }
+        }
+    }
+
+    /// Gives a learner the command timeout to reach `revision`, which the voters have.
+    async fn learner_hash(
+        &self,
+        learner: &Client,
+        revision: i64,
+    ) -> Result<rpc::HashKvResponse, String> {
+        let deadline = SystemClock.now() + self.access.command_timeout;
+        loop {
+            match learner.learner_hash_kv(revision, HASH_TIMEOUT).await {
+                Err(error) if error == Error::FutureRev.text() => {}
+                result => return result,
+            }
+            if SystemClock.now() >= deadline {
+                return Err(format!("it has not reached revision {revision}"));
+            }
+            tokio::time::sleep(CATCH_UP_PAUSE).await;
         }
     }
 
