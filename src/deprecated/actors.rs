@@ -241,7 +241,7 @@ pub fn start_checkpointer(
     parts: CheckpointerParts,
     install: Install,
 ) -> std::io::Result<Running> {
-    let CheckpointerParts { checkpoint, engine, reader, dir, snaps_kept, raft, shared, clock } =
+    let CheckpointerParts { checkpoint, engine, reader, snaps_kept, raft, shared, clock, .. } =
         parts;
     let (state, shutdown) = (shared.writer(), shared.shutdown.clone());
     let first = Checkpointer {
@@ -249,7 +249,6 @@ pub fn start_checkpointer(
         engine,
         replaced_engines: Vec::new(),
         reader,
-        dir,
         snaps_kept,
         schedule: Schedule::new(clock.now()),
         inbox: handle.inbox.clone(),

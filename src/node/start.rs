@@ -178,8 +178,15 @@ pub async fn start(
         pre_vote: config.pre_vote,
         applied: recovery.hard_state().commit,
     };
-    let (has_v2_entries, has_version_fallen) =
-        (recovery.newest_v2() > 0, recovery.version_fell_at() > 0);
+    let checkpointer = CheckpointerHandle::default();
+    let mut trigger =
+        Trigger::new(checkpointer.clone(), config.snapshot_count, booted.snapshot_index);
+    if recovery.newest_v2() > 0 {
+        trigger.note_v2(base.clock.now());
+    }
+    if recovery.version_fell_at() > 0 {
+        trigger.force();
+    }
     // Members since 3.6 exit on some v2 entries of a 3.5, so they keep none before the snapshot.
     let catchup = if release::minor().has_v2 { config.snapshot_catchup_entries } else { 0 };
     let log = recovery.finish(&state, catchup);
@@ -203,15 +210,6 @@ pub async fn start(
     let prefix_quotas = prefix_quota.map(|setup| base.quota_keeper(setup, &mut state.machine));
     let quota = state.machine.quota_reader();
     let engine = Current::new(booted.engine);
-    let checkpointer = CheckpointerHandle::default();
-    let mut trigger =
-        Trigger::new(checkpointer.clone(), config.snapshot_count, booted.snapshot_index);
-    if has_v2_entries {
-        trigger.note_v2(base.clock.now());
-    }
-    if has_version_fallen {
-        trigger.force();
-    }
     let stores = Arc::new(Stores::new(transport.clone()));
     let (viewed, sender) = (engine.clone(), transport.clone());
     let snapshots = store::SnapshotParts {
@@ -287,7 +285,6 @@ pub async fn start(
         engine: engine.clone(),
         replaced_engines: Vec::new(),
         reader: base.reader.clone(),
-        dir: dir.snap(),
         snaps_kept: config.max_snapshots,
         schedule: Schedule::new(base.clock.now()),
         inbox: checkpointer.inbox.clone(),

@@ -107,7 +107,7 @@ impl Current {
 /// See the module. One thread owns it.
 #[derive(Debug)]
 pub struct Checkpoint {
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
     current: Option<Current>,
     /// One for each replacement whose file before is still read, or not yet freed.
     retired: Vec<Retired>,

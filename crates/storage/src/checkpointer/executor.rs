@@ -17,7 +17,6 @@ use rusd_mvcc::backend::Backend as _;
 use rusd_obs::log::known;
 use rusd_obs::metrics::metrics;
 use std::error::Error;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,8 +40,6 @@ pub struct Checkpointer {
     /// Earlier engines, which are removed after their last reader.
     pub replaced_engines: Vec<Arc<Engine>>,
     pub reader: Reader,
-    /// `member/snap`.
-    pub dir: PathBuf,
     /// `.snap` files that stay; 0: all.
     pub snaps_kept: usize,
     pub schedule: Schedule,
@@ -101,7 +98,7 @@ impl Checkpointer {
         match kind {
             Housekeeping::PurgeSnapshots => {
                 let recorded = self.inbox.lock().recorded.unwrap_or(0);
-                if let Err(error) = snap::purge(&self.dir, recorded, self.snaps_kept) {
+                if let Err(error) = snap::purge(&self.file.dir, recorded, self.snaps_kept) {
                     tracing::warn!(%error, "failed to purge snapshot files");
                 }
             }
@@ -134,8 +131,8 @@ impl Checkpointer {
 
     /// Stops the member if the file cannot be written.
     fn rewrite(&mut self) {
-        let path = self.dir.join("db");
-        let kept_as = std::fs::rename(&path, self.dir.join(FOREIGN)).ok().map(|()| FOREIGN);
+        let path = self.file.dir.join("db");
+        let kept_as = std::fs::rename(&path, self.file.dir.join(FOREIGN)).ok().map(|()| FOREIGN);
         let path = path.display();
         match self.checkpoint(Way::Replace, UNPACED) {
             Ok(()) => tracing::warn!(
@@ -184,7 +181,7 @@ impl Checkpointer {
 
     fn defragment_if_harmless(&mut self) -> Result<(), String> {
         let bytes = self.reader.size_in_use_bytes();
-        if !space::has_room(&self.dir, bytes, RESUME_MARGINS) {
+        if !space::has_room(&self.file.dir, bytes, RESUME_MARGINS) {
             return Err(format!("the disk has no space for a copy of {bytes} bytes"));
         }
         if self.file.has_waiting_writer() {
@@ -269,7 +266,7 @@ impl Checkpointer {
         for (snapshot, _) in &covered {
             let (index, term) = (snapshot.index, snapshot.term);
             let (conf_state, tree) = (snapshot.conf_state.clone(), snapshot.tree.json().into());
-            snap::save(&self.dir, &Snap { index, term, conf_state, tree })?;
+            snap::save(&self.file.dir, &Snap { index, term, conf_state, tree })?;
             tracing::info!("snapshot-index" = index, "{}", known::SNAPSHOT_SAVED);
         }
         // IMPORTANT: before any segment is released: the engine must not lose what only that had.
@@ -307,7 +304,7 @@ impl Checkpointer {
         self.save_snapshots().unwrap_or_else(|error| self.failed(&*error));
         self.wait_for_wal(|it| it.snapshots.iter().all(|(snapshot, _)| snapshot.index > it.saved));
         let unrecorded = std::mem::take(&mut self.inbox.lock().snapshots);
-        unrecorded.iter().for_each(|(it, _)| snap::remove(&self.dir, (it.index, it.term)));
+        unrecorded.iter().for_each(|(it, _)| snap::remove(&self.file.dir, (it.index, it.term)));
         self.remove_obsolete();
     }
 }

@@ -64,7 +64,6 @@ impl Member {
             engine: Current::new(engine),
             replaced_engines: Vec::new(),
             reader: machine.reader(),
-            dir: dir.path().to_owned(),
             snaps_kept: 0,
             schedule: Schedule::new(SystemClock.now()),
             inbox: host.inbox.clone(),

@@ -39,21 +39,19 @@ pub fn open_store(
     }
     dir.abandon_inaccessible_engine()?;
     dir.remove_old_engines()?;
-    let mut open = || -> Result<Result<_, BackendError>> {
+    let mut was_rebuilt = false;
+    let (engine, machine) = loop {
         let engine = Arc::new(recover_engine(dir, facts, plan)?);
         engine.set_memtables_max(options.memory.memtables);
-        let machine = Machine::open(engine.clone(), options);
-        if let Err(error) = &machine {
-            tracing::warn!(%error, "the engine is damaged: rebuilding it");
-            engine.give_up(&error.to_string())?;
+        let error = match Machine::open(engine.clone(), options) {
+            Ok(machine) => break (engine, machine),
+            Err(error) => error,
+        };
+        tracing::warn!(%error, "the engine is damaged: rebuilding it");
+        engine.give_up(&error.to_string())?;
+        if std::mem::replace(&mut was_rebuilt, true) {
+            Err(format!("the engine is damaged right after it was rebuilt: {error}"))?;
         }
-        Ok(machine.map(|machine| (engine, machine)))
-    };
-    let still_damaged =
-        |error| format!("the engine is damaged right after it was rebuilt: {error}");
-    let (engine, machine) = match open()? {
-        Ok(opened) => opened,
-        Err(_) => open()?.map_err(still_damaged)?,
     };
     if machine.position().0 < plan.required_index {
         Err(format!("{}: the engine is older than the log", known::NO_DATABASE))?;
