@@ -26,7 +26,7 @@ export RUST_TEST_THREADS
 .PHONY: help build release packages installs operations chart kubelet readme-test minimum-rust \
 	check test test-ignored unit it sim e2e diff deploy-test \
 	kill mixed chaos swap-test random-ops versus power-cut torn-writes e2e-run e2e-short clients patroni kubernetes kubernetes-storage \
-	incidents inspection-test bench fuzz cluster run fmt lint fix release-check upstream verify clean ci field door judge judges
+	incidents inspection-test bench fuzz cluster run fmt lint advisories fix release-check upstream verify clean ci field door judge judges
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -167,15 +167,19 @@ fmt: ## Format
 	cargo fmt --all
 	gofmt -w e2e
 
-lint: ## rustfmt, clippy, the public API, gofmt, go vet, ruff and mypy; shellcheck if it is installed
+lint: ## rustfmt, clippy, licences, the public API, gofmt, go vet, ruff and mypy; shellcheck if it is installed
 	cargo fmt --all --check
 	cargo clippy --locked --workspace --all-targets -- -D warnings
+	scripts/cargo-tool.sh deny --locked check licenses sources
 	scripts/public-api/test_check.py
 	scripts/public-api/check.py
 	@unformatted=$$(gofmt -l e2e); test -z "$$unformatted" || { echo "not formatted: $$unformatted"; exit 1; }
 	cd e2e && go vet ./...
 	scripts/lint-python.sh
 	if command -v shellcheck >/dev/null; then shellcheck -x scripts/*.sh scripts/public-api/rustdoc .ci/run packages/test/*.sh packages/test/kubelet/init.sh packages/debian/p*; fi
+
+advisories: ## Look up the crates in the RustSec database; needs the network
+	scripts/cargo-tool.sh deny --locked check advisories
 
 fix: ## Apply clippy's suggestions and format
 	cargo clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged
