@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
+	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -27,7 +28,7 @@ func (l *Load) retry(call func() error) (retried bool, err error) {
 }
 
 // invoke calls a method of the KV service, with retry.
-func (l *Load) invoke(ctx context.Context, conn *grpc.ClientConn, method string, request, response any) (retried bool, err error) {
+func (l *Load) invoke(ctx context.Context, conn invoker, method string, request, response any) (retried bool, err error) {
 	return l.retry(func() error { return conn.Invoke(ctx, method, request, response, callOptions...) })
 }
 
@@ -76,7 +77,7 @@ func (c *caller) setKey(r *resource, id int) []byte {
 }
 
 // compareAndSwap sends "If mod_revision == r Then op" for the current key, and returns the new revision.
-func (c *caller) compareAndSwap(ctx context.Context, conn *grpc.ClientConn, modRevision int64, op *pb.RequestOp) (int64, error) {
+func (c *caller) compareAndSwap(ctx context.Context, conn invoker, modRevision int64, op *pb.RequestOp) (int64, error) {
 	c.modRevision.ModRevision, c.txn.Success[0] = modRevision, op
 	var resp pb.TxnResponse
 	retried, err := c.load.invoke(ctx, conn, "/etcdserverpb.KV/Txn", &c.txn, &resp)
@@ -100,7 +101,7 @@ func (c *caller) compareAndSwap(ctx context.Context, conn *grpc.ClientConn, modR
 }
 
 // write creates or updates an object, which the caller has locked.
-func (c *caller) write(ctx context.Context, conn *grpc.ClientConn, r *resource, id int, state *objectState, lease int64) error {
+func (c *caller) write(ctx context.Context, conn invoker, r *resource, id int, state *objectState, lease int64) error {
 	c.setKey(r, id)
 	c.put.Value, c.put.Lease = r.appendValue(c.put.Value[:0], id, state.version+1), lease
 	revision, err := c.compareAndSwap(ctx, conn, state.modRevision, c.putOp)
@@ -111,12 +112,12 @@ func (c *caller) write(ctx context.Context, conn *grpc.ClientConn, r *resource, 
 	return nil
 }
 
-func (c *caller) writeWatched(ctx context.Context, conn *grpc.ClientConn, set *objectSet, id int) error {
+func (c *caller) writeWatched(ctx context.Context, conn invoker, set *objectSet, id int) error {
 	set.writes.Add(1)
 	return c.write(ctx, conn, set.resource, id, &set.objects[id].objectState, 0)
 }
 
-func (c *caller) renewLease(ctx context.Context, conn *grpc.ClientConn) error {
+func (c *caller) renewLease(ctx context.Context, conn invoker) error {
 	set := c.load.leases
 	id := int(c.load.renewals.Add(1)) % len(set.objects)
 	set.objects[id].Lock()
@@ -124,7 +125,7 @@ func (c *caller) renewLease(ctx context.Context, conn *grpc.ClientConn) error {
 	return c.writeWatched(ctx, conn, set, id)
 }
 
-func (c *caller) createEvent(ctx context.Context, conn *grpc.ClientConn) error {
+func (c *caller) createEvent(ctx context.Context, conn invoker) error {
 	return c.write(ctx, conn, events, int(c.load.events.Add(1)), &objectState{}, c.load.eventLease.Load())
 }
 
@@ -141,20 +142,29 @@ func (l *Load) lockRandomPod() (int, *object) {
 	}
 }
 
-func (c *caller) updatePod(ctx context.Context, conn *grpc.ClientConn) error {
+func (c *caller) updatePod(ctx context.Context, conn invoker) error {
 	id, pod := c.load.lockRandomPod()
 	defer pod.Unlock()
 	return c.writeWatched(ctx, conn, c.load.pods, id)
 }
 
-func (c *caller) createPod(ctx context.Context, conn *grpc.ClientConn, id int) error {
+func (c *caller) createPod(ctx context.Context, conn invoker, id int) error {
 	pod := &c.load.pods.objects[id]
 	pod.Lock()
 	defer pod.Unlock()
 	return c.writeWatched(ctx, conn, c.load.pods, id)
 }
 
-func (c *caller) deletePod(ctx context.Context, conn *grpc.ClientConn, id int) error {
+// writeNextPod creates or updates the pod after those that count has counted from first on.
+func (c *caller) writeNextPod(ctx context.Context, conn invoker, first int, count *atomic.Int64) error {
+	id := first + int(count.Add(1)) - 1
+	if id >= len(c.load.pods.objects) {
+		return fmt.Errorf("the run needs more than %d pods", len(c.load.pods.objects))
+	}
+	return c.createPod(ctx, conn, id)
+}
+
+func (c *caller) deletePod(ctx context.Context, conn invoker, id int) error {
 	pod := &c.load.pods.objects[id]
 	pod.Lock()
 	defer pod.Unlock()
@@ -166,7 +176,7 @@ func (c *caller) deletePod(ctx context.Context, conn *grpc.ClientConn, id int) e
 	return err
 }
 
-func (c *caller) read(ctx context.Context, conn *grpc.ClientConn) error {
+func (c *caller) read(ctx context.Context, conn invoker) error {
 	id, pod := c.load.lockRandomPod()
 	defer pod.Unlock()
 	return c.readPod(ctx, conn, id, pod.objectState)
@@ -178,13 +188,13 @@ func (c *caller) readCached(ctx context.Context, by *client) error {
 	id, pod := c.load.lockRandomPod()
 	defer pod.Unlock()
 	var resp pb.RangeResponse
-	if _, err := c.load.invoke(ctx, by.conn, "/etcdserverpb.KV/Range", &pb.RangeRequest{Key: []byte(pods.prefix), Limit: 1}, &resp); err != nil {
+	if _, err := c.load.invoke(ctx, by.unary, "/etcdserverpb.KV/Range", &pb.RangeRequest{Key: []byte(pods.prefix), Limit: 1}, &resp); err != nil {
 		return fmt.Errorf("read of the revision: %w", err)
 	}
 	waiting, cancel := context.WithTimeout(ctx, cacheWaitLimit)
 	defer cancel()
 	if !by.podWatcher.await(waiting, resp.Header.Revision) {
-		return c.readPod(ctx, by.conn, id, pod.objectState)
+		return c.readPod(ctx, by.unary, id, pod.objectState)
 	}
 	if cached := by.podWatcher.states[id]; cached != pod.objectState {
 		return fmt.Errorf("a watch at revision %d has %q at %+v, want %+v", resp.Header.Revision, pods.appendKey(nil, id), cached, pod.objectState)
@@ -192,7 +202,7 @@ func (c *caller) readCached(ctx context.Context, by *client) error {
 	return nil
 }
 
-func (c *caller) readPod(ctx context.Context, conn *grpc.ClientConn, id int, want objectState) error {
+func (c *caller) readPod(ctx context.Context, conn invoker, id int, want objectState) error {
 	key := c.setKey(pods, id)
 	var resp pb.RangeResponse
 	if _, err := c.load.invoke(ctx, conn, "/etcdserverpb.KV/Range", &c.get, &resp); err != nil {
@@ -204,7 +214,7 @@ func (c *caller) readPod(ctx context.Context, conn *grpc.ClientConn, id int, wan
 	return pods.verify(resp.Kvs[0], id, want)
 }
 
-func (c *caller) listNamespace(ctx context.Context, conn *grpc.ClientConn) error {
+func (c *caller) listNamespace(ctx context.Context, conn invoker) error {
 	liveBefore := int(c.load.livePods.Load())
 	namespace := rand.IntN(liveBefore) / podsPerNamespace
 	prefix := appendNamespace([]byte(pods.prefix), namespace)

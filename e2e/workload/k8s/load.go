@@ -2,7 +2,7 @@
 //
 // Each node renews its lease object every 10 s. For every ten renewals there are two pod updates, two new events and
 // two reads, of which one in 50 lists a namespace. Three clients stand for the API servers; each watches all leases
-// and pods. Traffic says how the calls differ between releases.
+// and pods. Traffic says how the calls differ between releases, and Mix has another sequence of calls.
 package k8s
 
 import (
@@ -27,6 +27,8 @@ const (
 	apiServers    = 3
 	renewInterval = 10 * time.Second
 	readsPerList  = 50
+	// unboundPods is how many pods are created between a pod's creation and its binding.
+	unboundPods = 1000
 
 	// DefaultCallers is the usual number of concurrent calls in an unpaced run.
 	DefaultCallers = 128
@@ -35,23 +37,6 @@ const (
 	// drainTimeout is how long calls and watchers may take to finish after a run.
 	drainTimeout = 2 * time.Minute
 )
-
-type callKind int
-
-const (
-	renewal callKind = iota
-	podUpdate
-	newEvent
-	read
-	list
-)
-
-var callKindNames = [...]string{renewal: "renewal", podUpdate: "pod", newEvent: "event", read: "read", list: "list"}
-
-// callMix is the repeating sequence of calls.
-var callMix = [...]callKind{renewal, renewal, podUpdate, renewal, renewal, newEvent, renewal, read}
-
-const renewalsPerMix = 5
 
 // ClusterOptions returns the options of a cluster as kubeadm sets it up: mutual TLS and --snapshot-count=10000.
 func ClusterOptions(binary string, members int, flags ...string) harness.Opts {
@@ -62,7 +47,8 @@ func ClusterOptions(binary string, members int, flags ...string) harness.Opts {
 type Config struct {
 	Nodes, Pods int
 	Traffic     Traffic
-	// MaxPods is the limit for ResizePods. The default is Pods.
+	Mix         Mix
+	// MaxPods is the limit for ResizePods and for NewPodsMix. The default is Pods.
 	MaxPods int
 	// UnpacedCallers, if not zero, replaces the schedule with this many callers that never pause.
 	UnpacedCallers int
@@ -78,7 +64,7 @@ type Config struct {
 
 // callInterval is the time between two calls on the schedule.
 func (c Config) callInterval() time.Duration {
-	return renewInterval * renewalsPerMix / time.Duration(c.Nodes*len(callMix))
+	return renewInterval * time.Duration(mixRenewals[c.Mix]) / time.Duration(c.Nodes*len(mixCalls[c.Mix]))
 }
 
 // A ScheduledCall is the outline of a call, for a generator that does not speak etcd's API.
@@ -92,10 +78,10 @@ type ScheduledCall struct {
 
 // Schedule returns the calls of a paced run.
 func (c Config) Schedule(duration time.Duration) (calls []ScheduledCall) {
-	valueBytes := map[callKind]int{renewal: leaseBytes, podUpdate: PodBytes, newEvent: eventBytes}
+	valueBytes := map[callKind]int{renewal: leaseBytes, podUpdate: PodBytes, newEvent: eventBytes, newPod: PodBytes, binding: PodBytes}
 	for offset := time.Duration(0); offset < duration; offset += c.callInterval() {
-		kind := callMix[len(calls)%len(callMix)]
-		calls = append(calls, ScheduledCall{offset, valueBytes[kind], kind == renewal || kind == podUpdate})
+		kind := c.Mix.kind(len(calls))
+		calls = append(calls, ScheduledCall{offset, valueBytes[kind], kind != newEvent && kind != read})
 	}
 	return calls
 }
@@ -110,7 +96,9 @@ type objectSet struct {
 
 // A client stands for one API server.
 type client struct {
-	conn       *grpc.ClientConn
+	conn *grpc.ClientConn
+	// unary takes the KV calls. It is conn, except with NewPodsMix.
+	unary      invoker
 	memberName string
 	podWatcher *watcher
 }
@@ -128,6 +116,7 @@ type Load struct {
 	livePods                atomic.Int64
 	eventLease              atomic.Int64
 	renewals, events, reads atomic.Int64
+	newPods, bindings       atomic.Int64
 	compactedRevision       int64
 }
 
@@ -151,6 +140,10 @@ func Start(members []*harness.Node, config Config) *Load {
 	for i := range l.clients {
 		member, c := members[i%len(members)], &l.clients[i]
 		c.conn, c.memberName = member.Dial(), member.Name
+		c.unary = c.conn
+		if config.Mix == NewPodsMix {
+			c.unary = step.Get(dialUnary(member.Addr, member.TLS))
+		}
 		l.watch(c, l.leases, revision)
 		c.podWatcher = l.watch(c, l.pods, revision)
 	}
@@ -201,6 +194,7 @@ func (l *Load) Close() {
 	l.fail(context.Canceled)
 	for _, c := range l.clients {
 		c.conn.Close()
+		c.unary.Close()
 	}
 }
 
@@ -254,7 +248,7 @@ func (l *Load) Run(duration time.Duration, background ...func(context.Context)) 
 			c := l.newCaller()
 			for due, ok := next(); ok; due, ok = next() {
 				number := int(calls.Add(1) - 1)
-				kind := callMix[number%len(callMix)]
+				kind := l.config.Mix.kind(number)
 				if kind == read && l.reads.Add(1)%readsPerList == 0 {
 					kind = list
 				}
@@ -278,11 +272,15 @@ func (c *caller) call(ctx context.Context, by *client, kind callKind) error {
 	if c.load.config.Traffic == Traffic138 && (kind == read || kind == list) {
 		return c.readCached(ctx, by)
 	}
-	switch conn := by.conn; kind {
+	switch conn := by.unary; kind {
 	case renewal:
 		return c.renewLease(ctx, conn)
 	case podUpdate:
 		return c.updatePod(ctx, conn)
+	case newPod:
+		return c.writeNextPod(ctx, conn, c.load.config.Pods, &c.load.newPods)
+	case binding:
+		return c.writeNextPod(ctx, conn, max(c.load.config.Pods-unboundPods, 0), &c.load.bindings)
 	case newEvent:
 		return c.createEvent(ctx, conn)
 	case list:
@@ -303,6 +301,9 @@ func (l *Load) schedule(running context.Context, begin time.Time, duration time.
 		for offset := time.Duration(0); offset < duration; offset += l.config.callInterval() {
 			due := begin.Add(offset)
 			time.Sleep(time.Until(due))
+			if l.config.Mix == NewPodsMix && running.Err() != nil {
+				return
+			}
 			select {
 			case queue <- due:
 			case <-l.ctx.Done():
@@ -387,7 +388,7 @@ func (l *Load) ResizePods(count int, duration time.Duration) {
 		// Other calls choose only among the pods that this batch leaves alone.
 		l.livePods.Store(int64(first))
 		ctx, cancel := context.WithTimeout(l.ctx, drainTimeout)
-		harness.Parallel(batch, end-first, func(i int) { step.Must(change(callers[i], ctx, l.clients[i%apiServers].conn, first+i)) })
+		harness.Parallel(batch, end-first, func(i int) { step.Must(change(callers[i], ctx, l.clients[i%apiServers].unary, first+i)) })
 		cancel()
 		live = next
 		l.livePods.Store(int64(live))

@@ -41,6 +41,10 @@ func Measure(members []*harness.Node, config Config, duration time.Duration, onS
 	defer debug.SetGCPercent(debug.SetGCPercent(gcPercent))
 	// The last compaction has almost a quarter of the run to finish, and no fourth one starts as the run ends.
 	config.CompactInterval = duration * 26 / 100
+	if config.Mix == NewPodsMix {
+		// Each of the two runs may begin the mix once more.
+		config.MaxPods = config.Pods + config.Nodes*int(warmUp+duration)/int(renewInterval)/renewalsPerNewPod + 2
+	}
 	load := Start(members, config)
 	defer load.Close()
 	harness.WaitForIdleDisk(members)

@@ -85,7 +85,7 @@ func TestWatcherVerifiesResponsesWithoutEvents(t *testing.T) {
 func TestScheduleHas800CallsASecondFor5000Nodes(t *testing.T) {
 	counts := map[callKind]int{}
 	for i := range int(time.Second / Config{Nodes: 5000}.callInterval()) {
-		counts[callMix[i%len(callMix)]]++
+		counts[mixCalls[SteadyMix][i%len(mixCalls[SteadyMix])]]++
 	}
 	if counts[renewal] != 500 || counts[podUpdate] != 100 || counts[newEvent] != 100 || counts[read] != 100 {
 		t.Errorf("calls in a second, by kind: %v", counts)
