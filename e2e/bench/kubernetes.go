@@ -108,12 +108,17 @@ func kubernetesLoad(c *cluster, r row) sample {
 		config.TimeoutRetries = referenceTimeoutRetries
 	}
 	got := k8s.Measure(c.nodes, config, time.Duration(r.total)*time.Second, func() {})
+	further := sample{Row: readsLine, P50: got.ReadP50.Seconds() * 1000, P99: got.ReadP99.Seconds() * 1000}
+	if config.Mix == k8s.NewPodsMix {
+		// It has no reads, and its generator competes with the server.
+		further = sample{Row: theClient, CPU: got.PerCall(got.GeneratorCPUSeconds) * 1000}
+	}
 	return sample{
 		Rate: got.CallsPerSecond(), P50: got.WriteP50.Seconds() * 1000, P99: got.WriteP99.Seconds() * 1000,
 		CPU: got.PerCall(got.CPUSeconds) * 1000, Written: got.PerCall(got.WrittenBytes) / mib * 1000,
 		Switches: got.PerCall(got.ContextSwitches), RSS: float64(got.PeakRSSBytes) / mib,
 		Device: got.PerCall(got.DeviceBytes) / mib * 1000, Anonymous: float64(got.LastAnonymousBytes) / mib,
-		more: []sample{{Row: readsLine, P50: got.ReadP50.Seconds() * 1000, P99: got.ReadP99.Seconds() * 1000}},
+		more: []sample{further},
 	}
 }
 

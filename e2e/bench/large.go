@@ -175,6 +175,10 @@ func joining(c *cluster, n *harness.Node) (s sample) {
 
 const joinPace = 500
 
+// besideCopy names the puts beside the plain copy, when no member joins. They wait for that copy's one large fsync,
+// and so measure the disk.
+const besideCopy = "beside that copy"
+
 // joinApart shows what a newcomer costs the leader. For want of a second machine it has its files in memory, and only
 // the processor time that nobody else wants.
 func joinApart(c *cluster, _ row) sample {
@@ -194,8 +198,8 @@ func join(c *cluster, _ row) sample {
 	from := step.Get(leader.Status()).Leader
 	seconds, known := n.Metric(fmt.Sprintf(`etcd_network_snapshot_receive_total_duration_seconds_sum{From="%x"}`, from))
 	var plain sample
-	besideCopy := c.puts(joinPace, "beside that copy", func() { plain = copied(c.database()) })
-	s.more = append(s.more, plain, besideCopy)
+	stalled := c.puts(joinPace, besideCopy, func() { plain = copied(c.database()) })
+	s.more = append(s.more, plain, stalled)
 	// A small store comes by the log.
 	if known {
 		s.more = append(s.more, sample{Row: "– the store's way alone, with its check", Took: []float64{seconds * 1000}})

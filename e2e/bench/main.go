@@ -27,6 +27,7 @@ const (
 type options struct {
 	root, binary, against, beside, out, only string
 	rounds, keys, kills, nodes, seconds      int
+	objects                                  int
 	quick, list, goals, full, render, built  bool
 	merge, onlyHeadlines, skipHeadlines      bool
 	// commit and build label the results.
@@ -69,7 +70,7 @@ func parse() (o options) {
 	flag.StringVar(&o.out, "out", "", "file for the table of all figures (default: e2e/out/benchmarks.md)")
 	flag.StringVar(&o.page, "page", "", "write the page and its data file to this directory instead of docs, and check no goals; with --render, publish them from there")
 	flag.BoolVar(&o.full, "full", false, "the rows of docs/"+resultsFile+", against etcd "+goalsEtcd+"; as root")
-	flag.BoolVar(&o.onlyHeadlines, "only-headlines", false, "with --full, only the rows of the ten figures that lead the page")
+	flag.BoolVar(&o.onlyHeadlines, "only-headlines", false, "with --full, only the rows of the ten figures of the README's chart")
 	flag.BoolVar(&o.skipHeadlines, "skip-headlines", false, "with --full, all rows but those")
 	flag.StringVar(&o.mergePage, "merge-page", "", "replace rows in docs/benchmarks.md by those that --page wrote to this directory, without measuring")
 	flag.BoolVar(&o.merge, "merge", false, "replace only the rows of --run or --goals in docs/benchmarks.md, labelled with their commit and build; by default against etcd "+goalsEtcd)
@@ -83,10 +84,11 @@ func parse() (o options) {
 	flag.IntVar(&o.nodes, "nodes", defaultNodes, "Kubernetes nodes, at least 10; other Kubernetes rows have two fifths or a tenth of them")
 	flag.IntVar(&o.seconds, "seconds", 60, "length of a Kubernetes row's measured phase, 0 for none of those rows")
 	flag.IntVar(&o.keys, "keys", 1_000_000, "keys in the restart row, 0 for none")
+	flag.IntVar(&o.objects, "objects", 0, "objects in the row of EKS's size (default: 10 million, or as many as the disk holds three times)")
 	flag.IntVar(&o.kills, "kills", 10, "kills of the leader in a round of the failover row, 0 for none")
 	flag.BoolVar(&o.quick, "quick", false, "one round with few requests: shows that the bench works, measures nothing")
 	flag.Parse()
-	if flag.NArg() > 0 || o.rounds < 1 || o.keys < 0 || o.kills < 0 || o.nodes < 10 || o.seconds < 0 || o.root == "" {
+	if flag.NArg() > 0 || o.rounds < 1 || o.keys < 0 || o.objects < 0 || o.kills < 0 || o.nodes < 10 || o.seconds < 0 || o.root == "" {
 		step.Failf("bad arguments, see scripts/bench.sh --help")
 	}
 	if o.onlyHeadlines && o.skipHeadlines || (o.onlyHeadlines || o.skipHeadlines) && !o.full {

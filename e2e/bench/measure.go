@@ -37,6 +37,8 @@ type sample struct {
 	Longest   float64 `json:"longest_ms,omitempty"`
 	// Device is from the block device's counter, and Written from /proc/PID/io.
 	Device float64 `json:"mib_written_to_device_per_1000,omitempty"`
+	// Objects is the size of a store that depends on the machine.
+	Objects int `json:"objects,omitempty"`
 	// Took are milliseconds, where a run has too few of them for a quantile: those of all rounds go together.
 	Took []float64 `json:"took_ms,omitempty"`
 
@@ -69,7 +71,7 @@ func (s sample) String() string {
 		{"%.0f/s", s.Rate}, {"p50 %.2f ms", s.P50}, {"p99 %.2f ms", s.P99}, {"%.0f MiB", s.RSS}, {"%.3g CPU s/1000", s.CPU},
 		{"%.3g MiB written/1000", s.Written}, {"%.3g MiB to the device/1000", s.Device}, {"%.3g switches each", s.Switches},
 		{"%.0f MiB anonymous", s.Anonymous}, {"%.0f MiB in the group", s.Group}, {"longest %.0f ms", s.Longest},
-		{"%.0f MiB on disk", s.Disk}, {"median %.0f ms", quantile(s.Took, 0.5)},
+		{"%.0f MiB on disk", s.Disk}, {"%.0f", float64(s.Objects)}, {"median %.0f ms", quantile(s.Took, 0.5)},
 	} {
 		if of.value > 0 {
 			all = append(all, fmt.Sprintf(of.format, of.value))

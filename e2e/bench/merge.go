@@ -81,53 +81,61 @@ func (r results) runIndex(row string) int {
 	return 1 + slices.IndexFunc(r.Merged, func(run mergedRun) bool { return slices.Contains(run.Rows, row) })
 }
 
-// runLabel names the run, commit and build that a row was measured with. It is empty if the page has only one run.
+// runLabel names the commit and build that a row was measured with. It is empty if the page has only one run.
 func (r results) runLabel(row string) string {
 	if len(r.Merged) == 0 {
 		return ""
 	}
-	i := r.runIndex(row)
-	run := r.runs()[i]
-	return fmt.Sprintf("Run %d: `%s`, %s", i+1, run.Commit, run.Build)
+	run := r.runs()[r.runIndex(row)]
+	return fmt.Sprintf("`%s`, %s", run.Commit, run.Build)
 }
 
-// runCell is runLabel as a further cell of a table's line.
-func (r results) runCell(row string) string {
-	if label := r.runLabel(row); label != "" {
-		return " " + label + " |"
-	}
-	return ""
-}
-
-// tableHead starts a table with a label, two figures and, if the page has several runs, the column of runCell.
-func (r results) tableHead(label, first, second string) string {
-	if len(r.Merged) == 0 {
-		return fmt.Sprintf("| %s | %s | %s |\n|---|--:|--:|\n", label, first, second)
-	}
-	return fmt.Sprintf("| %s | %s | %s | Measured in |\n|---|--:|--:|---|\n", label, first, second)
-}
-
-// runTables describes each run.
-func (r results) runTables() string {
-	var text strings.Builder
+// tableLine is a line of the page's table. The last cell is left out if the page has only one run.
+func (r results) tableLine(label, rusd, reference, run string) string {
+	cells := []string{label, rusd, reference}
 	if len(r.Merged) > 0 {
-		text.WriteString("The figures come from several runs. Each names its run, and has both servers measured in that run.\n\n")
+		cells = append(cells, run)
 	}
-	for i, run := range r.runs() {
-		title := "Run"
-		if len(r.Merged) > 0 {
-			title = fmt.Sprint("Run ", i+1)
-		}
-		fmt.Fprintf(&text, `| %s | |
-|---|---|
-| rusd | Commit %s, built by %s |
-| Compared with | %s |
-| Hardware | %s, shared by the servers and the load generator |
-| Command | %s |
-| Date | %s |
-| Rounds | %d |
+	return "| " + strings.Join(cells, " | ") + " |\n"
+}
 
-`, title, "`"+run.Commit+"`", run.Build, run.Reference, run.Hardware, "`"+strings.ReplaceAll(run.Command, "|", `\|`)+"`", run.Date, run.Rounds)
+func (r results) tableHead() string {
+	return r.tableLine("Measure", rusdName, r.referenceTitle(), "Run") + r.tableLine("---", "--:", "--:", "--:")
+}
+
+// shownRuns returns the indexes of the runs that have a figure on the page, in order.
+func (r results) shownRuns(groups []tableGroup) (shown []int) {
+	for _, group := range groups {
+		for _, c := range group.figures {
+			shown = append(shown, r.runIndex(c.row))
+		}
 	}
-	return text.String()
+	for _, s := range r.Samples {
+		if s.Row == kubernetesOverhead || s.Row == putOverhead {
+			shown = append(shown, r.runIndex(s.Row))
+		}
+	}
+	slices.Sort(shown)
+	return slices.Compact(shown)
+}
+
+// runNumber is the page's number of the run that measured a row.
+func (r results) runNumber(shown []int, row string) int {
+	return slices.Index(shown, r.runIndex(row)) + 1
+}
+
+func (r results) runList(shown []int) (text string) {
+	for i, index := range shown {
+		run := r.runs()[index]
+		text += fmt.Sprintf("- **Run %d:** commit `%s`, built by %s, against %s. %s, %s, %s.\n  `%s`\n",
+			i+1, run.Commit, run.Build, run.Reference, run.Hardware, run.Date, run.roundsText(), run.Command)
+	}
+	return text
+}
+
+func (run runInfo) roundsText() string {
+	if run.Rounds == 1 {
+		return "one round"
+	}
+	return fmt.Sprintf("%d rounds", run.Rounds)
 }

@@ -26,10 +26,8 @@ func TestMergeReplacesWholeRowsAndLabelsEachFigure(t *testing.T) {
 	}
 	files := render(merged)
 	for _, want := range []string{
-		"1 client | 1 ms | 9 ms | Run 1: `aaa`, build of aaa |",
-		"1,000 clients | 3 ms | 9 ms | Run 2: `ccc`, build of ccc |",
-		"nodes | 4 ms | 9 ms | Run 3: `ddd`, build of ddd |",
-		"| Run 3 | |\n|---|---|\n| rusd | Commit `ddd`",
+		"1 client | 1 ms | 9 ms | 1 |", "1,000 clients | 3 ms | 9 ms | 2 |", "per call | 4 ms | 9 ms | 3 |",
+		"**Run 1:** commit `aaa`, built by build of aaa", "**Run 2:** commit `ccc`", "**Run 3:** commit `ddd`",
 	} {
 		if !strings.Contains(files[pageFile], want) {
 			t.Errorf("%q is not in:\n%s", want, files[pageFile])
@@ -49,7 +47,7 @@ func TestMergeOfAllRowsIsOneRun(t *testing.T) {
 func TestMergeForgetsARunWithoutRows(t *testing.T) {
 	merged := resultsAt("aaa", 1, lonePut, manyPuts).merge(resultsAt("bbb", 2, lonePut)).merge(resultsAt("ccc", 3, manyPuts))
 	page := render(merged)[pageFile]
-	if strings.Contains(page, "aaa") || !strings.Contains(page, "1 client | 2 ms | 9 ms | Run 1: `bbb`") {
+	if strings.Contains(page, "aaa") || !strings.Contains(page, "1 client | 2 ms | 9 ms | 1 |") || !strings.Contains(page, "**Run 1:** commit `bbb`") {
 		t.Errorf("got:\n%s", page)
 	}
 }
@@ -61,7 +59,7 @@ func TestMergePageKeepsTheOtherRows(t *testing.T) {
 	publish(o.mergePage, resultsAt("bbb", 2, manyPuts))
 	bench(o)
 	bench(o)
-	if r := loadResults(docs); !strings.HasPrefix(r.runLabel(lonePut), "Run 1: `aaa`") || !strings.HasPrefix(r.runLabel(manyPuts), "Run 2: `bbb`") {
+	if r := loadResults(docs); !strings.HasPrefix(r.runLabel(lonePut), "`aaa`") || !strings.HasPrefix(r.runLabel(manyPuts), "`bbb`") {
 		t.Errorf("got %+v", r)
 	}
 }
@@ -99,7 +97,7 @@ func TestReportMergesIntoTheDataFile(t *testing.T) {
 	publish(docs, resultsAt("aaa", 1, lonePut, manyPuts))
 	report(o, "etcd", resultsAt("", 2, manyPuts).Samples)
 	r := loadResults(docs)
-	if r.runLabel(lonePut) != "Run 1: `aaa`, build of aaa" || r.runLabel(manyPuts) != "Run 2: `bbb`, `make release`" {
+	if r.runLabel(lonePut) != "`aaa`, build of aaa" || r.runLabel(manyPuts) != "`bbb`, `make release`" {
 		t.Errorf("got %+v", r)
 	}
 }
@@ -119,8 +117,8 @@ func TestMergeTakesANewerPatchReleaseOfEtcd(t *testing.T) {
 	older := against("etcd 3.7.4", resultsAt("aaa", 1, lonePut))
 	page := render(older.merge(against("etcd 3.7.5", resultsAt("bbb", 2, manyPuts))))[pageFile]
 	for _, want := range []string{
-		"| Measure | rusd | etcd 3.7 |", "| 1 ms | 9 ms | Run 1", "| 2 ms | 9 ms | Run 2",
-		"| Compared with | etcd 3.7.4 |", "| Compared with | etcd 3.7.5 |",
+		"| Measure | rusd | etcd 3.7 |", "| 1 ms | 9 ms | 1 |", "| 2 ms | 9 ms | 2 |",
+		"against etcd 3.7.4", "against etcd 3.7.5",
 	} {
 		if !strings.Contains(page, want) {
 			t.Errorf("the page lacks %q:\n%s", want, page)

@@ -79,18 +79,19 @@ func overheadOfPuts(c *cluster, r row) sample {
 }
 
 // overhead is the page's section on these rows; empty if the run has none of them.
-func (r results) overhead() string {
-	var rows strings.Builder
-	for _, s := range []selection{{label: "Kubernetes workload, 1 member", row: kubernetesOverhead}, {label: "Puts, 64 clients", row: putOverhead}} {
+func (r results) overhead(runs []int) string {
+	var lines strings.Builder
+	for _, s := range []selection{{label: "The Kubernetes workload on one member", row: kubernetesOverhead}, {label: "Puts of 64 clients", row: putOverhead}} {
 		cpu := func(line sample) float64 { return columnNamed(cpuPerThousand).figure(r.Samples, line, rusdName) }
 		usual, off, audited := cpu(sample{Row: s.row}), cpu(sample{Row: withoutStatistics, Of: s.row}), cpu(sample{Row: withAuditLog, Of: s.row})
 		if min(usual, off, audited) > 0 {
-			fmt.Fprintf(&rows, "| %s | %+.1f%% | %+.1f%% |%s\n", s.label, (usual/off-1)*100, (audited/usual-1)*100, r.runCell(s.row))
+			fmt.Fprintf(&lines, "- %s: %+.1f%% for the statistics, %+.1f%% for an audit log (run %d).\n",
+				s.label, (usual/off-1)*100, (audited/usual-1)*100, r.runNumber(runs, s.row))
 		}
 	}
-	if rows.Len() == 0 {
+	if lines.Len() == 0 {
 		return ""
 	}
-	return "\n## Cost of the statistics and the audit log\n\nThe change in rusd's CPU time per call. All other figures on this " +
-		"page are with the statistics and without an audit log.\n\n" + r.tableHead("Load", "Statistics", "Audit log") + rows.String()
+	return "\n## Cost of the statistics and the audit log\n\nThe table's figures are with the statistics and without an audit log. " +
+		"They change rusd's CPU time per call as follows.\n\n" + lines.String()
 }

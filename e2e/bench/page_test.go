@@ -22,10 +22,13 @@ func TestPageMatchesItsDataFile(t *testing.T) {
 
 func TestPageSelectsExistingRowsAndChartsOnlyCosts(t *testing.T) {
 	rows := rowsOf(options{keys: 1_000_000, nodes: defaultNodes})
-	for _, s := range append([]section{{title: "chart", figures: headlines}}, sections...) {
+	for _, s := range slices.Concat([]section{{title: "chart", figures: headlines}}, sections, pageGroups) {
 		for _, f := range s.figures {
 			if !slices.ContainsFunc(rows, func(r row) bool { return r.name == f.row }) {
 				t.Errorf("%s: there is no row %q", f.label, f.row)
+			}
+			if !isOnPage(f.row) {
+				t.Errorf("%s: --full does not measure %q", f.label, f.row)
 			}
 			if s.title == "chart" && f.column == requestsPerSecond {
 				t.Errorf("%s: a rate in a chart where shorter is better", f.label)
@@ -39,8 +42,8 @@ func TestPageMovesLossesAndTiesToTheirOwnSection(t *testing.T) {
 		{Row: lonePut, Server: rusdName, Rate: 1020, P99: 3, CPU: 0.2},
 		{Row: lonePut, Server: "etcd", Rate: 1000, P99: 2, CPU: 0.4},
 	}})[pageFile]
-	wins, losses, _ := strings.Cut(page, "## Where rusd is no better")
-	if !strings.Contains(wins, "| 0.2 ms | 0.4 ms |") || strings.Contains(wins, "Large stores") {
+	wins, losses, _ := strings.Cut(page, "**Also no better**")
+	if !strings.Contains(wins, "| 0.2 ms | 0.4 ms |") || strings.Contains(wins, "Failures") {
 		t.Errorf("wrong wins:\n%s", wins)
 	}
 	for _, want := range []string{"2 of the 3 figures", "| 1,020/s | 1,000/s |", "| 3 ms | 2 ms |"} {
@@ -50,11 +53,32 @@ func TestPageMovesLossesAndTiesToTheirOwnSection(t *testing.T) {
 	}
 }
 
-func TestPageLeadsWithTenFigures(t *testing.T) {
-	page := render(loadResults(step.Get(os.Getwd()) + "/../../docs"))[pageFile]
-	lead, _, _ := strings.Cut(page, "\n## ")
-	if figures := strings.Count(lead, "\n| ") - 1; figures != 10 {
-		t.Errorf("%d figures in:\n%s", figures, lead)
+func TestPageHasOneTableAndTheChartTenFigures(t *testing.T) {
+	r := loadResults(step.Get(os.Getwd()) + "/../../docs")
+	if page := render(r)[pageFile]; strings.Count(page, "| --- |") != 1 {
+		t.Errorf("got:\n%s", page)
+	}
+	if figures := r.selected(headlines); len(figures) != 10 {
+		t.Errorf("the chart has %+v", figures)
+	}
+}
+
+func TestPageDescribesOnlyTheRunsThatItShows(t *testing.T) {
+	page := render(resultsAt("aaa", 1, lonePut).merge(resultsAt("bbb", 2, clusterPuts)))[pageFile]
+	if !strings.Contains(page, "`aaa`") || strings.Contains(page, "`bbb`") {
+		t.Errorf("got:\n%s", page)
+	}
+}
+
+func TestLargestStoreFitsThreeTimes(t *testing.T) {
+	for _, c := range []struct {
+		wanted    int
+		freeBytes int64
+		want      int
+	}{{eksObjects, 1e12, eksObjects}, {eksObjects, 64e9, 4e6}, {eksObjects, 63e9, 4e6}, {eksObjects, 1536e6, 1e5}, {5000, 64e9, 5000}} {
+		if got := objectsThatFit(c.wanted, c.freeBytes); got != c.want {
+			t.Errorf("%+v: got %d", c, got)
+		}
 	}
 }
 
@@ -86,7 +110,7 @@ func TestPageSaysWhenNoContainerIsLargeEnough(t *testing.T) {
 	page := render(results{runInfo: runInfo{Reference: "etcd"}, Samples: []sample{
 		{Row: smallestContainer, Server: rusdName, Group: 64}, {Row: smallestContainer, Server: "etcd"},
 	}})[pageFile]
-	if strings.Count(page, "smallest container for a member | 64 MiB | none |") != 1 {
+	if strings.Count(page, "smallest container for a member | 64 MiB | over 1,024 MiB |") != 1 {
 		t.Errorf("the figure must stand once:\n%s", page)
 	}
 }

@@ -21,6 +21,7 @@ import (
 const (
 	pageFile    = "benchmarks.md"
 	assetsDir   = "benchmarks"
+	casesFile   = assetsDir + "/cases.md"
 	resultsFile = assetsDir + "/results.json"
 )
 

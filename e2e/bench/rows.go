@@ -57,7 +57,7 @@ func rowsOf(o options) []row {
 	noSlower := goal{"", p50, 1, ofEtcd}
 	// A hundred keys are loaded with each entry. So the log is let go of as if they had come one by one.
 	shortLog := []string{"--snapshot-count", "1000"}
-	return slices.Concat(kubernetesRows(o.nodes, o.seconds), overheadRows(o.nodes, o.seconds), memoryRows(o.nodes, o.seconds), apiServerRows(o.seconds), []row{
+	return slices.Concat(kubernetesRows(o.nodes, o.seconds), overheadRows(o.nodes, o.seconds), memoryRows(o.nodes, o.seconds), apiServerRows(o.seconds), publishedRows(o.seconds, o.objects), []row{
 		{name: "put, 1 client", clients: 1, total: 500, turns: 30, args: putArgs("put"),
 			goals: []goal{{"", requestsPerSecond, 1.6, ofEtcd}, {"", cpuPerThousand, 0.3, ofEtcd}}},
 		{name: "put, 1 client, values of 3,000 bytes", clients: 1, total: 500, turns: 10, args: append(putArgs("put"), "--val-size=3000")},
@@ -98,7 +98,7 @@ func rowsOf(o options) []row {
 		{name: "lease keepalive, 1,000 clients", clients: 1_000, total: 100_000, args: []string{"lease-keepalive"}},
 		{name: "lease keepalive, 3 members, 1,000 clients", members: 3, clients: 1_000, total: 50_000, args: []string{"lease-keepalive"}},
 		{name: "login, 16 clients, bcrypt's cost 10", clients: 16, total: 400, own: logins},
-		{name: "SIGKILL of one of 3 leaders to the next put", members: 3, total: o.kills, own: failover},
+		{name: failoverRow, members: 3, total: o.kills, own: failover},
 		{name: fmt.Sprintf("SIGKILL to first read, %d keys", o.keys), total: o.keys, own: restart},
 
 		// Beside other work.
