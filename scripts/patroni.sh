@@ -2,7 +2,7 @@
 # Runs PostgreSQL under Patroni on three rusd members, with kills and faulty disks, and counts what is lost.
 # patroni.sh [--server PATH] [--api etcd3|etcd] [--logs DIR]; e2e/patroni/README.md tells more.
 # Needs root, since everything runs in namespaces of its own, which also end it. It installs two releases
-# of Patroni and tests both, unless PYTHON names a Python that has one. ETCDCTL replaces the etcdctl in e2e/bin.
+# of Patroni and tests both, unless PYTHON names a Python that has one. RUSD_BIN and ETCDCTL replace rusd and etcdctl.
 set -u
 root=$(cd "$(dirname "$0")/.." && pwd)
 # shellcheck source=scripts/prerequisites.sh
@@ -58,7 +58,7 @@ for n in "${!pythons[@]}"; do
   unshare --net --ipc --pid --fork --kill-child --mount-proc bash -c '
     ip link set lo up
     timeout -k 5 1190 "$@"
-    exit $?' - "${pythons[n]}" "$root/e2e/patroni/run.py" --dir "$dir/$n" --server "$root/target/quick/rusd" "$@" >>"$dir/$n.out" &
+    exit $?' - "${pythons[n]}" "$root/e2e/patroni/run.py" --dir "$dir/$n" --server "${RUSD_BIN:-$root/target/quick/rusd}" "$@" >>"$dir/$n.out" &
   pids[n]=$!
 done
 status=0

@@ -76,6 +76,12 @@ if [[ $verb == clients ]]; then
   want javac default-jdk-headless
   want mvn maven
 fi
+if [[ $verb == patroni ]]; then
+  compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || packages+=(postgresql)
+  /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
+  want strace strace
+  want ip iproute2
+fi
 if [[ $verb == release-check ]]; then
   want git git
   want ip iproute2

@@ -107,7 +107,8 @@ func e2eCheck(name string, commands ...string) check {
 	return check{name: name, script: "make e2e-run NAME=" + strings.Join(commands, "\nmake e2e-run NAME=")}
 }
 
-// checks are in the order in which they run. The scripts and make targets find $PROGRAM in $RUSD_BIN or $RUSD.
+// checks are in the order in which they run: the quick and fragile ones first, so that a fix voids little. The scripts
+// and make targets find $PROGRAM in $RUSD_BIN or $RUSD.
 var checks = slices.Concat([]check{
 	buildCheck,
 	{name: "lint-and-test", fromSource: true, readsAllFiles: true, script: "scripts/setup.sh verify\nmake test-ignored",
@@ -115,9 +116,16 @@ var checks = slices.Concat([]check{
 	{name: "minimum-rust", fromSource: true, files: slices.Concat(rustTests, []string{"scripts/minimum-rust.sh"}), script: "make minimum-rust"},
 	{name: "old-formats", files: []string{"tests/it/"}, script: `RUSD_IT_BINARY=$PROGRAM make it RUN=formats::
 "$PROGRAM" history show --from testdata/history-1 --at latest 2>&1 | grep "revision 4"`},
-}, suiteChecks("3.5"), suiteChecks("3.6"), suiteChecks("3.7"), []check{
+	{name: "installs", files: packageTests("packages.py places.py dns.py"), script: "scripts/setup.sh installs"},
+	{name: "manual", files: manualFiles, script: "scripts/setup.sh operations"},
 	{name: "short-tests", files: shortFiles, script: "scripts/setup.sh e2e-short"},
+	{name: "client-libraries", files: []string{"e2e/clients/"}, script: "scripts/setup.sh clients"},
+	{name: "incidents", fromSource: true, files: judged("operations/incidents"), script: "make incidents"},
+	{name: "memory-limit", files: judged("load/memory"), script: "make e2e-run NAME=memory"},
 	{name: "crashes", files: judged("faults/kill faults/binaryswap operations/mixedcluster"), script: "make kill swap-test mixed"},
+	{name: "deployments", files: []string{"e2e/field/", "scripts/field.sh"}, script: "make deploy-test"},
+	{name: "patroni", files: []string{"e2e/patroni/", "scripts/patroni.sh"}, script: "scripts/setup.sh patroni"},
+}, suiteChecks("3.5"), suiteChecks("3.6"), suiteChecks("3.7"), []check{
 	{name: "linearizability", files: faultFiles, script: "scripts/setup.sh chaos"},
 	{name: "corrupt-stores", fromSource: true, files: judged("faults/storerepair"), script: "make e2e-run NAME=heal"},
 	{name: "simulation", fromSource: true, files: []string{"tests/sim/"}, script: "for first in 1 1000000 2000000 3000000 4000000; do make sim SEED=$first SEEDS=2000; done"},
@@ -125,7 +133,6 @@ var checks = slices.Concat([]check{
 	{name: "versus-etcd", files: faultFiles, script: "scripts/setup.sh versus SEEDS=200 && make versus ARGS=--pairs"},
 	{name: "random-operations", files: faultFiles, script: `scripts/setup.sh random-ops SEEDS=200 ARGS="--jobs 8"`},
 	{name: "power-cuts", files: append(judged("faults/powercut"), "e2e/torn/"), script: "scripts/setup.sh power-cut"},
-	{name: "memory-limit", files: judged("load/memory"), script: "make e2e-run NAME=memory"},
 	e2eCheck("damaged-files", "damage", "grown").with(judged("faults/filedamage differential/bboltfile")...),
 	e2eCheck("migrations", "import", "check", "upgrade").with(judged("operations/takeover differential/upgradecheck operations/upgrade")...),
 	e2eCheck("membership", "join", "behind", "discovery", "authority").with(judged("operations/join operations/catchup differential/discovery operations/carotation")...),
@@ -133,12 +140,7 @@ var checks = slices.Concat([]check{
 	e2eCheck("load", "crowd", "leases", "lease-writes", "shares", "watchload").with(judged("load/manyclients load/leases load/fairness load/watchload")...),
 	e2eCheck("soak", "soak").with(judged("load/soak")...),
 	e2eCheck("no-maintenance", "no-maintenance").with(judged("load/k8sload")...),
-	{name: "incidents", fromSource: true, files: judged("operations/incidents"), script: "make incidents"},
 	{name: "kubernetes", files: append(judged("operations/kubernetes operations/history"), "e2e/k8sstorage/"), script: "make kubernetes kubernetes-storage"},
-	{name: "client-libraries", files: []string{"e2e/clients/"}, script: "scripts/setup.sh clients"},
-	{name: "deployments", files: []string{"e2e/field/", "scripts/field.sh"}, script: "make deploy-test"},
-	{name: "installs", files: packageTests("packages.py places.py dns.py"), script: "scripts/setup.sh installs"},
-	{name: "manual", files: manualFiles, script: "scripts/setup.sh operations"},
 	{name: "chart", files: slices.Concat(manualFiles, packageTests("kubelet/ chart.sh test_chart.py parent-values.yaml")), script: `scripts/setup.sh chart
 scripts/setup.sh kubelet PROGRAM="$PROGRAM"`},
 	{name: "readme", fromSource: true, files: packageTests("bare.py"), script: "scripts/setup.sh readme-test"},
