@@ -2,8 +2,11 @@ package mixedcluster
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"rusd/e2e/harness"
 	"rusd/e2e/step"
@@ -15,6 +18,10 @@ var Command = harness.Command{
 	Programs: []harness.Program{harness.Etcd, harness.Rusd},
 	Run:      run,
 }
+
+// electedCycles are left to elections; then leadership is moved to those that have not led. The odds are uneven:
+// etcd ignores rusd's early campaign, and with the highest ID rusd's next one comes after most of etcd's timeouts.
+const electedCycles = 10
 
 func run(f *harness.Flags) {
 	nrusd := f.Int("rusd-members", 1, "how many of the three are rusd")
@@ -53,6 +60,10 @@ func run(f *harness.Flags) {
 	led := map[string]int{}
 	for c := 1; c <= *cycles; c++ {
 		l := step.Get(harness.FindLeader(nodes))
+		if i := slices.IndexFunc(nodes, func(n *harness.Node) bool { return led[n.Name] == 0 }); i >= 0 && c > electedCycles && nodes[i] != l {
+			l.AskAll(&pb.MoveLeaderRequest{TargetID: step.Get(nodes[i].Status()).Header.MemberId})
+			l = step.Get(harness.FindLeader(nodes))
+		}
 		led[l.Name]++
 		// A lease and a delete too, so that more than puts goes through each leader.
 		m.Put(nodes, 30)
