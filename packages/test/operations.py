@@ -97,6 +97,30 @@ def migrate(manual: Manual) -> None:
     runs(manual, "etcd-server")
 
 
+def etcd_beside_spare_host(manual: Manual) -> Manual:
+    """Sets up etcd with some history on all hosts but m4, and returns those."""
+    voters = Manual({name: host for name, host in manual.hosts.items() if name != "m4"})
+    voters.follow(SET_UP, {"./rusd_*.deb": "etcd-server etcd-client"})
+    voters.run("etcdctl put gone a; etcdctl put gone b; etcdctl compact 4; etcdctl del gone")
+    return voters
+
+
+def trial_on_a_copy(manual: Manual) -> None:
+    voters = etcd_beside_spare_host(manual)
+    later_write = {"scp trial.db": "etcdctl put later c; scp trial.db"}
+    expect(manual.follow("migrate: Try it on a copy", later_write), "rusd has the same keys")
+    expect(manual.run("cat etcd.hash", "m4"), '"compact_revision":4')
+    runs(voters, "etcd-server")
+
+
+def trial_as_a_learner(manual: Manual) -> None:
+    voters = etcd_beside_spare_host(manual)
+    checked = manual.follow("migrate: Try it as a learner")
+    expect(checked, "the learner m4 holds the same as", "entries behind, and is rusd")
+    assert "m4" not in voters.run("etcdctl member list")
+    runs(voters, "etcd-server")
+
+
 def debian12(manual: Manual) -> None:
     manual.run("apt-get install -y etcd-server etcd-client; etcdctl put greeting hello")
     expect(manual.run("etcd --version"), "etcd Version: 3.4")
@@ -226,12 +250,14 @@ ON_THREE_HOSTS: list[Scenario] = [
     recover,
     kubernetes,
 ]
+ON_FOUR_HOSTS: list[Scenario] = [trial_on_a_copy, trial_as_a_learner]
 
 
 def play(scenario: Scenario) -> None:
     packages = {f"root/{file.name}": file for file in (ROOT / "target/packages").iterdir()}
     base = places.debian12() if scenario is debian12 else places.host()
-    with booted(base, 1 if scenario in ON_ONE_HOST else 3, {**ENGINE, **QUIET, **packages}) as manual:
+    hosts = 1 if scenario in ON_ONE_HOST else 4 if scenario in ON_FOUR_HOSTS else 3
+    with booted(base, hosts, {**ENGINE, **QUIET, **packages}) as manual:
         scenario(manual)
 
 
@@ -242,7 +268,7 @@ def main() -> None:
         sys.exit(f"operations.py: no scenario follows {', '.join(untested)}")
     wanted = tuple(sys.argv[1:])
     passed, failed = 0, list[str]()
-    for scenario in ON_ONE_HOST + ON_THREE_HOSTS:
+    for scenario in ON_ONE_HOST + ON_THREE_HOSTS + ON_FOUR_HOSTS:
         if wanted and not scenario.__name__.startswith(wanted):
             continue
         print(f"\n== {scenario.__name__}", flush=True)
