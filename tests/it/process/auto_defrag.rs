@@ -1,6 +1,6 @@
 //! A member defragments by itself when free space brings its file near the quota.
 
-use super::daemon::{Member, single_with};
+use super::daemon::{Member, members, single_with};
 use super::full_disk::txn_over_grace_bytes;
 use rusd::pb::etcdserverpb as rpc;
 use rusd::pb::etcdserverpb::alarm_request::AlarmAction;
@@ -76,10 +76,14 @@ async fn auto_defrag_gives_up_on_a_full_disk() {
 
 #[tokio::test]
 async fn auto_defrag_gives_up_before_it_would_throttle_writes() {
-    // At a second for each 128 KiB, the run would take over two minutes.
-    let member =
-        single_with(&["--quota-backend-bytes=150000000"], "checkpoint-write=sleep(1000)").await;
+    let mut member = members(1, &["--quota-backend-bytes=150000000"]).remove(0);
+    member.set("ETCD_AUTO_DEFRAG", "false");
+    member.run("").await;
     fill_and_free(&member, 18).await;
+    member.stop().await;
+    member.set("ETCD_AUTO_DEFRAG", "true");
+    // Each kept value is a chunk, so the run would take 90 s, which outlasts the writes below.
+    member.run("checkpoint-write=sleep(5000)").await;
     member.logged("starting an automatic defragmentation").await;
     // The log grows by 1 MiB each time, and the data does not.
     for _ in 0..130 {
