@@ -19,6 +19,7 @@ from typing import Any
 import archives
 import chart
 import licences
+import sbom
 import system_files
 from archives import File, symlink
 
@@ -188,11 +189,14 @@ def main() -> None:
     pages = [File(page, (ROOT / page).read_bytes()) for page in PAGES]
     pages.append(File("LICENCES.txt", licences.gather(ROOT, target, TOOLS.values()).encode()))
 
+    created = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(when))
+    bom = sbom.document(ROOT, target, TOOLS.values(), version, created)
+    pages.append(File("rusd.cdx.json", bom))
+
     name = f"rusd-v{version}-linux-{architecture}"
     files = deb_files(programs, pages)
     control = deb_control(version, architecture, releases["3.5"], files)
 
-    created = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(when))
     images = archives.images(
         image_settings(version, releases), image_files(programs, pages), architecture, when, created
     )
@@ -202,6 +206,7 @@ def main() -> None:
         f"{name}.tar.gz": archives.gz(archives.tar(tar_files(programs, pages), when, f"{name}/")),
         f"rusd_{version}_{architecture}.deb": archives.deb(control, files, when),
         f"{name}-image.tar": images,
+        f"{name}.cdx.json": bom,
         f"rusd-{version}.tgz": chart.archive(version, when),
     }.items():
         (out / file).write_bytes(data)

@@ -4,6 +4,7 @@
 # (profile-guided optimisation). That counts most at a moderate load, where each request finds its code
 # gone from the processor's caches: what is hot then lies together. The C library is linked into the
 # program, so that it starts on every Linux; names it then looks up itself (crates/transport).
+# `cargo auditable` embeds the list of crates, for scanners.
 # usage: scripts/release.sh [--reuse-profile]
 # --reuse-profile skips the first build and the load, and takes what the last run has learned. That suits
 # a small change: functions whose control flow has changed since then are compiled without a profile.
@@ -39,7 +40,7 @@ log() { printf '[release %(%H:%M:%S)T] %s\n' -1 "$*"; }
 # names: what was learned of others would be passed over without a word.
 build() {
   (cd "$root" && RUSTFLAGS="${RUSTFLAGS:-} -Ctarget-feature=+crt-static $2" \
-    cargo build --profile deployed --locked --target "$host" --target-dir "$target/$1")
+    scripts/cargo-tool.sh auditable build --profile deployed --locked --target "$host" --target-dir "$target/$1")
   built=$target/$1/$host/deployed/rusd
 }
 

@@ -12,6 +12,7 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+import zlib
 from pathlib import Path
 from typing import Any
 
@@ -223,7 +224,29 @@ def deb_over_etcd_server() -> str:
     return "takes over data and settings, survives SIGKILL and a purge of etcd-server, gives both back"
 
 
+def scanners_see_the_dependencies() -> str:
+    """The SBOM has what the programs of the tar archive name themselves."""
+    sbom = built("rusd-v*.cdx.json").read_bytes()
+    listed = {(part["name"], part["version"]) for part in json.loads(sbom)["components"]}
+    with tempfile.TemporaryDirectory() as work, tarfile.open(built("rusd-v*[0-9].tar.gz")) as archive:
+        archive.extractall(work, filter="fully_trusted")
+        [root] = Path(work).iterdir()
+        assert (root / "rusd.cdx.json").read_bytes() == sbom
+        subprocess.run(["objcopy", f"--dump-section=.dep-v0={work}/crates", root / "etcd", f"{work}/copy"], check=True)
+        assert Path(work, "crates").exists(), "rusd was not built with cargo auditable"
+        embedded = json.loads(zlib.decompress(Path(work, "crates").read_bytes()))["packages"]
+        info = subprocess.check_output(["go", "version", "-m", root / "etcdctl", root / "etcdutl"], text=True)
+    # Cargo's metadata, which cargo auditable reads, also has the features that only tests enable.
+    crates = {(crate["name"], crate["version"]) for crate in embedded if crate["source"] == "crates.io"}
+    linked = {part for part in listed if f'"pkg:cargo/{part[0]}@'.encode() in sbom}
+    assert len(linked) > 100 and linked <= crates, linked - crates
+    modules = {tuple(line.split()[1:3]) for line in info.splitlines() if line.startswith("\tdep\t")}
+    assert modules and modules <= listed, modules - listed
+    return f"{len(linked)} crates and {len(modules)} Go modules"
+
+
 ALL = (
+    scanners_see_the_dependencies,
     tar_without_c_library,
     tar_on_debian11,
     image_as_first_process,
