@@ -174,6 +174,14 @@ var sections = []section{
 }
 
 var (
+	largeRestart      = selection{"Restart after SIGKILL, 1 GB store", largeStart, "", p50}
+	largeDefrag       = selection{"Defragmentation, 1 GB store", defrag, "", p50}
+	putAndListFigures = []selection{
+		{"CPU time per put, 1 client", lonePut, "", cpuPerThousand},
+		{"CPU time per put, 1,000 clients", manyPuts, "", cpuPerThousand},
+		{"Page out of 300,000 keys, median", smallPages, "", p50},
+		{"Put p99 while 200 clients list 2 MB", listBurst, "puts at 500/s " + besideIt, p99},
+	}
 	gkeFigures = []selection{
 		{"Writes, of 15,000 a second", gkeRow, "", requestsPerSecond},
 		{"Write p99", gkeRow, "", p99},
@@ -220,34 +228,23 @@ var pageGroups = []section{
 	{title: "Behind a real API server", figures: apiServerFigures},
 	{title: "The rate of GKE's 130,000 nodes, 1 member", figures: gkeFigures},
 	{title: "OBJECTS objects of 3 KB, of EKS's 10,000,000", figures: eksFigures},
-	{title: "Puts and lists, 1 member", figures: []selection{
-		{"CPU time per put, 1 client", lonePut, "", cpuPerThousand},
-		{"CPU time per put, 1,000 clients", manyPuts, "", cpuPerThousand},
-		{"Page out of 300,000 keys, median", smallPages, "", p50},
-		{"Put p99 while 200 clients list 2 MB", listBurst, "puts at 500/s " + besideIt, p99},
-	}},
+	{title: "Puts and lists, 1 member", figures: putAndListFigures},
 	{title: "Failures and maintenance", figures: []selection{
 		{"Failover after SIGKILL, median", failoverRow, "", p50},
-		{"Restart after SIGKILL, 1 GB store", largeStart, "", p50},
-		{"Defragmentation, 1 GB store", defrag, "", p50},
+		largeRestart,
+		largeDefrag,
 		{"Longest put while 400 MiB are defragmented", requestedRow, duringDefrag, longest},
 		{"Physical compaction of 300,000 revisions", requestedRow, requestedCompact, p50},
 	}},
 }
 
 // headlines are the ten figures of the README's chart.
-var headlines = []selection{
+var headlines = slices.Concat([]selection{
 	{"Median write, 2,000 nodes, fsync +8 ms", slowDiskCluster138, "", p50},
 	{"CPU time per call, 5,000 Kubernetes nodes", largeCluster138, "", cpuPerThousand},
 	{"Anonymous memory, 5,000 nodes", largeCluster138, "", anonymousMemory},
 	{"List behind a real API server, median", nearAPIServer, "", p50},
-	{"CPU time per put, 1 client", lonePut, "", cpuPerThousand},
-	{"CPU time per put, 1,000 clients", manyPuts, "", cpuPerThousand},
-	{"Page out of 300,000 keys, median", smallPages, "", p50},
-	{"Put p99 while 200 clients list 2 MB", listBurst, "puts at 500/s " + besideIt, p99},
-	{"Restart after SIGKILL, 1 GB store", largeStart, "", p50},
-	{"Defragmentation, 1 GB store", defrag, "", p50},
-}
+}, putAndListFigures, []selection{largeRestart, largeDefrag})
 
 // isOnPage reports whether the named row belongs in the page's data file.
 func isOnPage(row string) bool {
