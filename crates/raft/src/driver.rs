@@ -176,8 +176,17 @@ impl<A: LogReader> Driver<A> {
             StateRole::Candidate if raft.term > self.pending.durable_term => true,
             _ => self.is_single_voter() && self.is_saving(),
         };
-        if !waits_for_disk {
-            self.raw.tick();
+        if waits_for_disk {
+            return;
+        }
+        let was_follower = raft.state == StateRole::Follower;
+        self.raw.tick();
+        let raft = &mut self.raw.raft;
+        let campaigns = matches!(raft.state, StateRole::PreCandidate | StateRole::Candidate);
+        if was_follower && campaigns && self.early_ticks > 0 {
+            // etcd's voters ignore an early campaign. The next is timed from the leader's last
+            // message, so that it comes no later than an etcd's first.
+            raft.election_elapsed = raft.election_timeout() - self.early_ticks;
         }
     }
 

@@ -457,6 +457,23 @@ fn a_leader_whose_port_refuses_is_not_waited_for() {
     assert_eq!((ticks, nodes[1].status().term), (3, 3));
 }
 
+/// etcd's voters ignore a campaign until they have missed the leader for an election timeout.
+#[test]
+fn an_ignored_early_campaign_is_repeated_as_soon_as_etcd_would_begin_one() {
+    for (count, id) in [3, 5, 7].into_iter().flat_map(|n| (2..=n).map(move |id| (n, id))) {
+        let mut voter = led(count).remove(id as usize - 1);
+        let timeout = voter.election_ticks();
+        let campaigns = |_: &usize| {
+            voter.tick();
+            voter.report_refusal(MemberId(1));
+            sent(&mut voter).iter().any(|it| it.get_msg_type() == MessageType::MsgRequestPreVote)
+        };
+        let ticks: Vec<usize> = (1..2 * timeout).filter(campaigns).collect();
+        let heeded = ticks.iter().filter(|&&tick| tick >= timeout).count();
+        assert_eq!(heeded, 1, "member {id} of {count} campaigns at {ticks:?}");
+    }
+}
+
 #[test]
 fn an_etcd_candidate_gets_no_vote_before_the_election_timeout() {
     let mut voter = led(3).remove(2);

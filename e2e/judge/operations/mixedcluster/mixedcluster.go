@@ -20,7 +20,7 @@ var Command = harness.Command{
 }
 
 // electedCycles are left to elections; then leadership is moved to those that have not led. The odds are uneven:
-// etcd ignores rusd's early campaign, and with the highest ID rusd's next one comes after most of etcd's timeouts.
+// after a crash etcd's members campaign at random times, and rusd's at fixed ones, in the order of their IDs.
 const electedCycles = 10
 
 func run(f *harness.Flags) {
