@@ -6,6 +6,7 @@ import subprocess
 import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 NAMES = ("licen", "copying", "copyright", "notice", "unlicense")
 SUFFIXES = ("", ".txt", ".md")
@@ -14,6 +15,12 @@ C_LIBRARY = ("/usr/share/doc/libc6-dev/copyright", "/usr/share/licenses/glibc/CO
 # A name, its licence where that is told, and the texts.
 Part = tuple[str, str, list[str]]
 LGPL = "/usr/share/common-licenses/LGPL-2.1"
+
+
+class GoModule(NamedTuple):
+    path: str
+    version: str
+    directory: str
 
 
 def texts(files: Iterable[Path]) -> list[str]:
@@ -52,14 +59,18 @@ def crates(root: Path, target: str) -> Iterator[Part]:
     yield "the Rust library", "MIT OR Apache-2.0", []
 
 
+def go_modules(directory: Path, programs: Iterable[str]) -> list[GoModule]:
+    """The modules that are linked into the programs, after the replacements of the go.mod in `directory`."""
+    form = "{{with .Module}}{{with or .Replace .}}{{.Path}}\t{{.Version}}\t{{.Dir}}{{end}}{{end}}"
+    command = ["go", "list", "-deps", "-f", form, *programs]
+    lines = subprocess.run(command, cwd=directory, check=True, stdout=subprocess.PIPE, text=True).stdout
+    return [GoModule(*line.split("\t")) for line in sorted(set(lines.splitlines()) - {""})]
+
+
 def modules(root: Path, programs: Iterable[str]) -> Iterator[Part]:
     """Each Go module that is part of the programs, and Go's own library."""
-    form = "{{with .Module}}{{.Path}} {{.Version}}\t{{.Dir}}{{end}}"
-    command = ["go", "list", "-deps", "-f", form, *programs]
-    lines = subprocess.run(command, cwd=root, check=True, capture_output=True, text=True).stdout
-    for line in sorted(set(lines.splitlines()) - {""}):
-        name, folder = line.split("\t")
-        found = texts(Path(folder).iterdir())
+    for module in go_modules(root, programs):
+        name, found = f"{module.path} {module.version}", texts(Path(module.directory).iterdir())
         if not found:
             sys.exit(f"licences: the module {name} has no licence file")
         yield name, "", found

@@ -9,6 +9,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+from licences import go_modules
+
 Component = dict[str, Any]
 
 
@@ -35,13 +37,6 @@ def crates(root: Path, target: str) -> list[Component]:
     return [library("cargo", *crate) for crate in sorted(set(published))]
 
 
-def modules(directory: Path, programs: Iterable[str]) -> list[Component]:
-    """The Go modules that are linked into the programs."""
-    form = "{{with .Module}}{{with or .Replace .}}{{.Path}} {{.Version}}{{end}}{{end}}"
-    lines = set(output(directory, "go", "list", "-deps", "-f", form, *programs).splitlines()) - {""}
-    return [library("golang", *line.split()) for line in sorted(lines)]
-
-
 def language_libraries(root: Path) -> list[Component]:
     go = output(root / "e2e", "go", "env", "GOVERSION").split()[0].removeprefix("go")
     return [
@@ -54,11 +49,12 @@ def language_libraries(root: Path) -> list[Component]:
 def document(root: Path, target: str, programs: Iterable[str], version: str, created: str) -> bytes:
     """The SBOM of rusd `version` for Rust's `target`, with the Go `programs`. `created` is a time in RFC 3339."""
     product = {"type": "application", "name": "rusd", "version": version, "licenses": [{"expression": "Apache-2.0"}]}
+    modules = [library("golang", it.path, it.version) for it in go_modules(root / "e2e", programs)]
     bom = {
         "bomFormat": "CycloneDX",
         "specVersion": "1.5",
         "version": 1,
         "metadata": {"timestamp": created, "component": product},
-        "components": [*crates(root, target), *modules(root / "e2e", programs), *language_libraries(root)],
+        "components": [*crates(root, target), *modules, *language_libraries(root)],
     }
     return json.dumps(bom, indent=2).encode() + b"\n"
