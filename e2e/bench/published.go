@@ -38,14 +38,14 @@ func publishedRows(seconds, objects int) []row {
 		{name: gkeRow, total: seconds, own: kubernetesLoad, asked: true,
 			kubernetes: &k8s.Config{Nodes: gkeNodes, Pods: usualPods, Traffic: k8s.Traffic138, Mix: k8s.NewPodsMix},
 			goals:      []goal{{"", requestsPerSecond, gkeRateMin, absolute}, {"", p99, 50, absolute}}},
-		{name: eksRow, total: cmp.Or(objects, eksObjects), own: largestStore, asked: true,
+		{name: eksRow, total: cmp.Or(objects, eksObjects), own: largestStores(), asked: true,
 			flags: []string{"--snapshot-count", "1000", "--quota-backend-bytes", "200000000000"},
 			goals: []goal{{"", p50, 3, plainCopy}, noStall(besideIt), noStall(duringCompaction), noStall(duringDefrag)}},
 	}
 }
 
 // objectsThatFit returns how many of the wanted objects leave the disk room for three copies: the leader's, a new
-// member's, and the plain copy. It rounds down to whole millions, so that both servers get as many.
+// member's, and the plain copy. It rounds down to whole millions.
 func objectsThatFit(wanted int, freeBytes int64) int {
 	// An object takes a page. The rest is for tree nodes, the rewritten tenth and the WALs.
 	const bytesPerObject, million = 3 * pageBytes * 5 / 4, 1_000_000
@@ -56,11 +56,21 @@ func objectsThatFit(wanted int, freeBytes int64) int {
 	return min(wanted, fitting)
 }
 
+// largestStores returns a measurement that sizes the store at its first run, so that all servers get as many objects.
+func largestStores() func(*cluster, row) sample {
+	objects := 0
+	return func(c *cluster, r row) sample {
+		if objects == 0 {
+			var disk syscall.Statfs_t
+			step.Must(syscall.Statfs(c.nodes[0].Dir, &disk))
+			objects = objectsThatFit(r.total, int64(disk.Bavail)*int64(disk.Bsize))
+		}
+		return largestStore(c, r, objects)
+	}
+}
+
 // largestStore has a member join, and then compacts and defragments the leader, each beside puts.
-func largestStore(c *cluster, r row) sample {
-	var disk syscall.Statfs_t
-	step.Must(syscall.Statfs(c.nodes[0].Dir, &disk))
-	objects := objectsThatFit(r.total, int64(disk.Bavail)*int64(disk.Bsize))
+func largestStore(c *cluster, r row, objects int) sample {
 	fmt.Printf("  %s gets %s objects\n", c.name, rounded(float64(objects)))
 	c.load(objects, podName, eksObjectBytes)
 	c.load(objects/10, func(i int) string { return podName(10 * i) }, eksObjectBytes)
