@@ -97,7 +97,8 @@ var sections = []section{
 		"gets them as 1.38's transactions, with two writes of 6 KiB for each pod, all fsynced and each watched by three clients. A " +
 		"server that falls behind gets no more calls after the measured time. Amazon's EKS cluster of 100,000 nodes had 10 " +
 		"million objects. Here the store has as many of 3 KB as the disk holds three times, and a tenth are written twice. A new " +
-		"member on the same disk gets it; then the leader compacts and defragments. Another client sends 500 puts a second.",
+		"member on the same disk gets it; then the leader compacts and defragments. Another client sends 500 puts a second. " +
+		"A put that fails counts as 7 s, which is etcd's timeout.",
 		figures: slices.Concat(gkeFigures, eksFigures)},
 	{title: "Network disks and distant members", text: "The Kubernetes workload with 2,000 nodes, or 320 calls a " +
 		"second. The delays are simulated, in the same way for both servers: a seccomp filter holds each fsync, and a TCP proxy " +
