@@ -48,12 +48,8 @@ pub type Finding = (Urgency, String);
 /// All of them, the most urgent last.
 pub fn of(survey: &Survey) -> Vec<Finding> {
     let mut all = Vec::from_iter(survey.leaderless.iter().map(|url| no_leader(url)));
-    let (compared, wrong_learners) = stores(survey);
-    all.extend(compared);
     for seen in &survey.members {
-        if seen.listed.is_learner && !wrong_learners.contains(&seen.listed.id) {
-            all.extend(learner(seen, survey.committed));
-        }
+        all.extend(learner(seen, survey));
         match &seen.status {
             Ok(status) => {
                 all.extend(standing(seen, status, survey.committed));
@@ -71,6 +67,7 @@ pub fn of(survey: &Survey) -> Vec<Finding> {
             }
         }
     }
+    all.extend(stores(survey));
     all.extend(prefix_quotas(&survey.members));
     all.extend(clocks(&survey.members));
     all.extend(
@@ -118,16 +115,29 @@ fn server(seen: &Seen, version: &str) -> String {
     }
 }
 
-fn learner(seen: &Seen, committed: u64) -> Option<Finding> {
-    let id = MemberId(seen.listed.id);
+fn learner(seen: &Seen, survey: &Survey) -> Option<Finding> {
+    let (id, committed) = (MemberId(seen.listed.id), survey.committed);
     let rest = match &seen.status {
+        _ if !seen.listed.is_learner => return None,
         Ok(status) if committed.saturating_sub(status.raft_applied_index) > LAG_ENTRIES_MAX => {
             return None;
         }
+        Ok(_) if differs_from_voters(seen, survey) => return None,
         Ok(_) => format!("has caught up. To have it vote: etcdctl member promote {id}"),
         Err(why) => format!("does not answer ({why}). Start it, or: etcdctl member remove {id}"),
     };
     Some((Urgency::Soon, format!("the learner {} {rest}", name(seen))))
+}
+
+/// Whether a learner's hash can be compared with those of some voters, and equals none.
+fn differs_from_voters(learner: &Seen, survey: &Survey) -> bool {
+    let Ok(own) = &learner.hash else { return false };
+    let voters = survey.members.iter().filter(|seen| !seen.listed.is_learner);
+    let mut hashes = voters
+        .flat_map(|seen| &seen.hash)
+        .filter(|hash| hash.compact_revision == own.compact_revision)
+        .peekable();
+    hashes.peek().is_some() && hashes.all(|hash| hash.hash != own.hash)
 }
 
 fn no_leader(member: &str) -> Finding {
@@ -192,9 +202,8 @@ fn measures(seen: &Seen, status: &rpc::StatusResponse) -> Vec<Finding> {
 }
 
 /// Compares the stores. Hashes can be compared where the same is compacted. Learners are compared
-/// with the voters, and have no say in which store is right. Also returns the IDs of the learners
-/// whose stores differ.
-fn stores(survey: &Survey) -> (Vec<Finding>, Vec<u64>) {
+/// with the voters, and have no say in which store is right.
+fn stores(survey: &Survey) -> Vec<Finding> {
     let voters = || survey.members.iter().filter(|seen| !seen.listed.is_learner);
     let (mut all, revision) = (Vec::new(), survey.revision);
     let compacted = voters().flat_map(|seen| &seen.hash).map(|hash| hash.compact_revision).max();
@@ -203,7 +212,7 @@ fn stores(survey: &Survey) -> (Vec<Finding>, Vec<u64>) {
     for seen in survey.members.iter().filter(|seen| seen.status.is_ok()) {
         match &seen.hash {
             Ok(hash) if Some(hash.compact_revision) == compacted => match seen.listed.is_learner {
-                true => learners.push((seen, hash.hash)),
+                true => learners.push((name(seen), hash.hash)),
                 false => alike.entry(hash.hash).or_default().push(name(seen)),
             },
             Ok(_) if compacted.is_none() => {
@@ -216,14 +225,10 @@ fn stores(survey: &Survey) -> (Vec<Finding>, Vec<u64>) {
             }
         }
     }
-    let mut wrong_learners = Vec::new();
-    for (seen, hash) in learners {
-        all.push(learner_store(&name(seen), alike.get(&hash), revision));
-        wrong_learners.extend((!alike.contains_key(&hash)).then_some(seen.listed.id));
-    }
+    all.extend(learners.iter().map(|(name, hash)| learner_store(name, alike.get(hash), revision)));
     let mut groups: Vec<Vec<String>> = alike.into_values().collect();
     groups.sort_by_key(Vec::len);
-    let Some(most) = groups.pop() else { return (all, wrong_learners) };
+    let Some(most) = groups.pop() else { return all };
     let (these, others) = (most.join(", "), groups.concat().join(", "));
     let next = match 2 * most.len() > voters().count() {
         true => format!("Remove {others}, and add it anew with an empty data directory"),
@@ -235,7 +240,7 @@ fn stores(survey: &Survey) -> (Vec<Finding>, Vec<u64>) {
     } else if most.len() > 1 {
         all.push((Urgency::Fine, format!("{these} hold the same up to revision {revision}")));
     }
-    (all, wrong_learners)
+    all
 }
 
 /// `voters` are those with the learner's hash.
@@ -360,6 +365,16 @@ mod tests {
         survey.members[2].hash.as_mut().unwrap().compact_revision = 5;
         assert!(has(&survey, "m1, m2 hold the same"));
         assert!(has(&survey, "the store of m3: a compaction came between"));
+    }
+
+    #[test]
+    fn a_learner_that_differs_from_the_only_comparable_voter_is_not_to_be_promoted() {
+        let mut survey = sound();
+        survey.members[0].hash.as_mut().unwrap().compact_revision = 5;
+        survey.members[2].listed.is_learner = true;
+        survey.members[2].hash.as_mut().unwrap().hash = 1;
+        let found = of(&survey);
+        assert!(found.iter().all(|(_, text)| !text.contains("member promote")), "{found:?}");
     }
 
     #[test]
