@@ -24,7 +24,7 @@ use crate::actors::rt::{self, Handles, Life, Restartable, Supervised};
 use actix::{Addr, Message};
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::pacer::BulkPacer;
-use rusd_base::threads;
+use rusd_base::threads::Pool;
 use rusd_mvcc::backend::BackendError;
 use rusd_mvcc::watch::{Outcome, Pass};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -44,6 +44,9 @@ pub struct WatchHub {
     state: WatchState,
     /// Spaces the scans, together with other bulk reads.
     pacer: Arc<BulkPacer>,
+    /// The one thread that runs the scans. Connections free the events that it allocates, and
+    /// mimalloc reclaims up to 100 such blocks late, however large, for each thread that scans.
+    scan_thread: Pool,
     /// A timer runs for progress notifications that were held back.
     has_progress_timer: bool,
 }
@@ -52,7 +55,12 @@ pub type WatchHubAddr = Addr<Supervised<WatchHub>>;
 
 impl WatchHub {
     pub(crate) fn from_state(state: WatchState, pacer: Arc<BulkPacer>) -> WatchHub {
-        WatchHub { state, pacer, has_progress_timer: false }
+        WatchHub {
+            state,
+            pacer,
+            scan_thread: Pool::new("watch-scan", 1),
+            has_progress_timer: false,
+        }
     }
 
     /// Does what has become due.
@@ -73,7 +81,7 @@ impl WatchHub {
     /// Runs a scan on a thread that may wait for the disk.
     fn start_scan(&self, scan: Pass, life: &Life<'_, Self>) {
         let (reader, hub) = (self.state.reader.clone(), life.address());
-        drop(threads::blocking(move || {
+        drop(self.scan_thread.run(move || {
             hub.do_send(ScanResult(match catch_unwind(AssertUnwindSafe(|| scan.read(&reader))) {
                 Ok(outcome) => outcome.map_err(|BackendError(reason)| reason),
                 Err(panic) => Err(rt::panic_text(panic.as_ref())),
