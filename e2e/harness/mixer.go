@@ -60,6 +60,9 @@ func StartAdded(at, n *Node, id uint64, learner bool) {
 			if err != nil && strings.HasSuffix(err.Error(), "can only promote a learner member") {
 				err = nil // an earlier try had gone through
 			}
+			if err != nil && !n.Alive() {
+				step.Failf("%s, which was added, has exited:\n%s", n.Name, n.LogTail(3))
+			}
 			return err
 		}), "promote %s", n.Name)
 	}
