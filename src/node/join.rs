@@ -61,16 +61,34 @@ pub fn existing(config: &Config, ask: &dyn Ask) -> Result<JoinedCluster, String>
     let time = if urls.is_empty() { Duration::ZERO } else { JOIN_RETRY_FOR };
     let (cluster, members) = retry(time, || ask.members(&urls, MEMBERS_TIMEOUT))
         .map_err(|error| format!("cannot fetch cluster info from peer urls: {error}"))?;
+    let joined = identify(config, cluster, &members).or_else(|error| {
+        // DEVIATION: etcd exits. A member that starts right after MemberAdd can be quicker than the
+        // peer applies that. To answer about a downgrade, the peer makes a linearizable read.
+        let _ = ask.downgrade_enabled(&urls, VERSION_TIMEOUT);
+        match ask.members(&urls, MEMBERS_TIMEOUT) {
+            Ok((cluster, newer)) if newer != members => identify(config, cluster, &newer),
+            _ => Err(error),
+        }
+    })?;
+    let others: Vec<&Member> = joined.members.iter().filter(|it| it.id != joined.own.0).collect();
+    check_versions(&others, ask)
+        .map_err(|why| format!("incompatible with current running cluster: {why}"))?;
+    Ok(joined)
+}
+
+/// Finds this member among `members`. Fails unless they are those of `--initial-cluster`.
+fn identify(
+    config: &Config,
+    cluster: ClusterId,
+    members: &[Member],
+) -> Result<JoinedCluster, String> {
     let until = SystemClock.now() + RESOLVE_TIMEOUT;
     let equal = |a: &[Url], b: &[Url]| {
         resolve::equal(a, b, until.saturating_duration_since(SystemClock.now()))
     };
-    let own = own_id(&config.initial_cluster, &config.name, &members, equal)
+    let own = own_id(&config.initial_cluster, &config.name, members, equal)
         .map_err(|why| format!("error validating peerURLs of cluster {cluster}: {why}"))?;
-    let others: Vec<&Member> = members.iter().filter(|other| other.id != own.0).collect();
-    check_versions(&others, ask)
-        .map_err(|why| format!("incompatible with current running cluster: {why}"))?;
-    Ok(JoinedCluster { own, cluster, members })
+    Ok(JoinedCluster { own, cluster, members: members.to_vec() })
 }
 
 /// Fails, with a remedy, unless the emulated release may join the cluster of these members.
@@ -219,6 +237,7 @@ pub fn not_bootstrapped(config: &Config, own: MemberId, ask: &dyn Ask) -> Result
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::cell::Cell;
 
     fn flags(list: &[(&str, &str)]) -> Vec<(String, Vec<Url>)> {
         let urls = |text: &str| Url::parse_list(text).unwrap();
@@ -322,6 +341,46 @@ mod tests {
         let mut responses = [Err("no route".to_owned()), Ok(7)].into_iter();
         assert_eq!(retry(JOIN_RETRY_FOR, || responses.next().unwrap()), Ok(7));
         assert_eq!(retry(Duration::ZERO, || Err::<(), _>("down".into())), Err("down".into()));
+    }
+
+    /// A peer that lists `before` until a linearizable read has made it apply what is committed.
+    struct LaggingPeer {
+        before: Vec<Member>,
+        after: Vec<Member>,
+        has_caught_up: Cell<bool>,
+    }
+
+    impl Ask for LaggingPeer {
+        fn members(&self, _: &[Url], _: Duration) -> Result<(ClusterId, Vec<Member>), String> {
+            let members = if self.has_caught_up.get() { &self.after } else { &self.before };
+            Ok((ClusterId(1), members.clone()))
+        }
+
+        fn version(&self, _: &[Url], _: Duration) -> Result<(String, String), String> {
+            Ok(("3.5.17".to_owned(), "3.5.0".to_owned()))
+        }
+
+        fn downgrade_enabled(&self, _: &[Url], _: Duration) -> Result<bool, String> {
+            self.has_caught_up.set(true);
+            Ok(false)
+        }
+    }
+
+    #[test]
+    fn a_member_joins_through_a_peer_that_has_yet_to_apply_its_addition() {
+        let cluster = "--initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.1:2";
+        let own = "--initial-advertise-peer-urls=http://127.0.0.1:2";
+        let config = rusd_config::testing::serve(&["--name=b", cluster, own]);
+        let join = |before: &[u64], after: &[u64]| {
+            let member = |id: &u64| there(*id, &[&format!("http://127.0.0.1:{id}")]);
+            let [before, after] = [before, after].map(|ids| ids.iter().map(member).collect());
+            let peer = LaggingPeer { before, after, has_caught_up: Cell::new(false) };
+            existing(&config, &peer).map(|joined| (joined.own, joined.members.len()))
+        };
+        assert_eq!(join(&[1], &[1, 2]), Ok((MemberId(2), 2)));
+        assert_eq!(join(&[1, 3], &[1, 2]), Ok((MemberId(2), 2)), "it replaces member 3");
+        assert!(join(&[1], &[1]).unwrap_err().ends_with("member count is unequal"));
+        assert!(join(&[1], &[1, 3]).unwrap_err().contains("no match found"));
     }
 
     #[test]
