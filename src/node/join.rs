@@ -31,7 +31,8 @@ pub trait Ask {
     fn members(&self, urls: &[Url], wait: Duration) -> Result<(ClusterId, Vec<Member>), String>;
     /// A member's server and cluster version.
     fn version(&self, urls: &[Url], wait: Duration) -> Result<(String, String), String>;
-    /// Whether the cluster is under way to an older version.
+    /// Whether the cluster is being downgraded. The member answers after a linearizable read, so it
+    /// has then applied all that was committed.
     fn downgrade_enabled(&self, urls: &[Url], wait: Duration) -> Result<bool, String>;
 }
 
@@ -62,8 +63,8 @@ pub fn existing(config: &Config, ask: &dyn Ask) -> Result<JoinedCluster, String>
     let (cluster, members) = retry(time, || ask.members(&urls, MEMBERS_TIMEOUT))
         .map_err(|error| format!("cannot fetch cluster info from peer urls: {error}"))?;
     let joined = identify(config, cluster, &members).or_else(|error| {
-        // DEVIATION: etcd exits. A member that starts right after MemberAdd can be quicker than the
-        // peer applies that. To answer about a downgrade, the peer makes a linearizable read.
+        // DEVIATION: etcd exits. Right after MemberAdd, the peer may not have applied the addition.
+        // Asking about a downgrade makes it catch up; the answer does not matter here.
         let _ = ask.downgrade_enabled(&urls, VERSION_TIMEOUT);
         match ask.members(&urls, MEMBERS_TIMEOUT) {
             Ok((cluster, newer)) if newer != members => identify(config, cluster, &newer),
