@@ -33,6 +33,9 @@ use std::time::Duration;
 
 /// Before a scan that has failed is repeated.
 const SCAN_RETRY: Duration = Duration::from_millis(100);
+/// Scans that the scan thread holds at once. Dropped events or a panic make a running scan
+/// obsolete without ending it, so on a slow disk its successors would pile up.
+const RUNNING_SCANS_MAX: usize = 1;
 
 /// What a scan of the history has read, or why it has failed.
 #[derive(Message)]
@@ -47,6 +50,10 @@ pub struct WatchHub {
     /// The one thread that runs the scans. Connections free the events that it allocates, and
     /// mimalloc reclaims up to 100 such blocks late, however large, for each thread that scans.
     scan_thread: Pool,
+    /// Scans that were given to that thread, and whose result has not arrived.
+    running_scans: usize,
+    /// The scan that waits for that thread. A newer one makes it obsolete, and replaces it.
+    next_scan: Option<Pass>,
     /// A timer runs for progress notifications that were held back.
     has_progress_timer: bool,
 }
@@ -59,6 +66,8 @@ impl WatchHub {
             state,
             pacer,
             scan_thread: Pool::new("watch-scan", 1),
+            running_scans: 0,
+            next_scan: None,
             has_progress_timer: false,
         }
     }
@@ -66,8 +75,9 @@ impl WatchHub {
     /// Does what has become due.
     fn follow_up(&mut self, life: &mut Life<'_, Self>) {
         if let Some(scan) = self.state.follow_up(|| Feed::new(life.address().recipient())) {
-            self.start_scan(scan, life);
+            self.next_scan = Some(scan);
         }
+        self.start_next_scan(life);
         if let Some(due) = self.state.notify_progress(|| SystemClock.now())
             && !std::mem::replace(&mut self.has_progress_timer, true)
         {
@@ -78,8 +88,10 @@ impl WatchHub {
         }
     }
 
-    /// Runs a scan on a thread that may wait for the disk.
-    fn start_scan(&self, scan: Pass, life: &Life<'_, Self>) {
+    /// Runs the waiting scan on the scan thread, if that is free. A scan may wait for the disk.
+    fn start_next_scan(&mut self, life: &Life<'_, Self>) {
+        let is_free = self.running_scans < RUNNING_SCANS_MAX;
+        let Some(scan) = self.next_scan.take_if(|_| is_free) else { return };
         let (reader, hub) = (self.state.reader.clone(), life.address());
         drop(self.scan_thread.run(move || {
             hub.do_send(ScanResult(match catch_unwind(AssertUnwindSafe(|| scan.read(&reader))) {
@@ -87,6 +99,7 @@ impl WatchHub {
                 Err(panic) => Err(rt::panic_text(panic.as_ref())),
             }));
         }));
+        self.running_scans += 1;
     }
 }
 
@@ -95,6 +108,8 @@ impl Restartable for WatchHub {
 
     fn inherit(&mut self, panicked: WatchHub) {
         self.state = panicked.state;
+        self.scan_thread = panicked.scan_thread;
+        self.running_scans = panicked.running_scans;
         self.state.recover();
     }
 
@@ -134,6 +149,7 @@ impl Handles<ListWatchers> for WatchHub {
 
 impl Handles<ScanResult> for WatchHub {
     fn handle(&mut self, ScanResult(result): ScanResult, life: &mut Life<'_, Self>) {
+        self.running_scans -= 1;
         let pause = match &result {
             Ok(outcome) if outcome.is_piece => self.pacer.after_chunk(SystemClock.now()),
             Ok(_) => None,

@@ -55,7 +55,22 @@ impl Handles<Hold> for WatchHub {
     }
 }
 
+/// Runs a function on the hub.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct WithHub(Box<dyn FnOnce(&mut WatchHub) + Send>);
+
+impl Handles<WithHub> for WatchHub {
+    fn handle(&mut self, WithHub(function): WithHub, _: &mut Life<'_, Self>) {
+        function(self);
+    }
+}
+
 impl World {
+    async fn with_hub(&self, function: impl FnOnce(&mut WatchHub) + Send + 'static) {
+        self.hub.send(WithHub(Box::new(function))).await.unwrap();
+    }
+
     pub(crate) fn new() -> World {
         let machine = Machine::open(Arc::new(MemBackend::default()), Options::default()).unwrap();
         let reader = machine.reader();
@@ -336,6 +351,32 @@ async fn a_panic_of_the_hub_loses_and_doubles_nothing() {
         watching.cancel(id);
         assert!(matches!(next(&mut watching).await, Notice::Canceled { .. }));
     }
+}
+
+#[actix::test]
+async fn scans_do_not_pile_up_behind_one_that_hangs() {
+    let mut world = World::new();
+    let (release, held) = std::sync::mpsc::channel::<()>();
+    world.with_hub(move |hub| drop(hub.scan_thread.run(move || held.recv()))).await;
+    world.put(b"k", Bytes::new()).await;
+    let mut watching = world.streams.open();
+    watch(&mut watching, 0, 1, prefix(b"k", b"")).await;
+    let feed = Feed::new(world.hub.clone().recipient());
+    for revision in 3..=20 {
+        world.put(b"k", Bytes::new()).await;
+        // Each of these makes the current scan obsolete.
+        match revision {
+            10 => world.hub.do_send(Break),
+            _ => feed.skip_to(revision),
+        }
+        let (sender, running) = oneshot::channel();
+        world.with_hub(|hub| sender.send(hub.running_scans).unwrap()).await;
+        assert!(running.await.unwrap() <= RUNNING_SCANS_MAX, "at revision {revision}");
+    }
+    drop(release);
+    read_through(&mut watching, 0, 2, 20).await;
+    world.put(b"k", Bytes::new()).await;
+    read_through(&mut watching, 0, 21, 21).await;
 }
 
 /// A machine to which so many puts were applied, by entries from 1 on.
