@@ -67,6 +67,18 @@ where
     Client::over(connector.connect_within(url, wait).await?).await
 }
 
+/// As [`dial`], but to the peer's last addresses if the lookup fails. This is for keep-alive
+/// connections, on which etcd gets through a time without DNS.
+pub(super) async fn dial_keep_alive(
+    connector: &Connector,
+    url: &Url,
+    wait: Duration,
+) -> io::Result<Connection> {
+    let found = connector.lookup(url).await;
+    let addresses = found.or_else(|error| connector.last_addresses(url).ok_or(error))?;
+    Connection::over(connector.connect_to(url, addresses, wait).await?).await
+}
+
 /// Connects within `wait` and sends `request`; the answer's head must come within `answer`. Its
 /// body can be read for as long as there is the connection.
 pub(super) async fn exchange(

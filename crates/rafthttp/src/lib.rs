@@ -11,7 +11,6 @@ mod hashkv;
 mod leader;
 pub mod log_sample;
 mod peer;
-mod peer_dialer;
 mod pool;
 mod queue;
 mod receive;

@@ -15,8 +15,9 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::timeout;
 
-use super::client::{ANSWER_BYTES_MAX, Connection, handshake_within, read_all, request, timed_out};
-use super::peer_dialer::PeerDialer;
+use super::client::{
+    ANSWER_BYTES_MAX, Connection, dial_keep_alive, handshake_within, read_all, request, timed_out,
+};
 use rusd_base::url::Url;
 use rusd_transport::tls::Connector;
 
@@ -30,7 +31,6 @@ const IDLE_TIME: Duration = Duration::from_secs(30);
 
 struct Address {
     turns: Semaphore,
-    dialer: PeerDialer,
     detached_dials: Arc<Semaphore>,
     /// Whether the last request to it got a response.
     has_responded: AtomicBool,
@@ -63,7 +63,6 @@ impl Pool {
         addresses.retain(|_, address| Arc::strong_count(address) > 1 || address.sweep());
         let address = Address {
             turns: Semaphore::new(AT_ONCE_MAX),
-            dialer: PeerDialer::default(),
             detached_dials: Arc::new(Semaphore::new(DETACHED_DIALS_MAX)),
             has_responded: false.into(),
             idle: Mutex::default(),
@@ -141,9 +140,8 @@ impl Pool {
         let (answer, connection) = match kept {
             Some(kept) => kept,
             None => {
-                let (peer, url) = (address.clone(), url.clone());
-                let connector = handshake_within(&self.connector, wait);
-                let dial = async move { peer.dialer.dial(&connector, &url, wait).await };
+                let (connector, url) = (handshake_within(&self.connector, wait), url.clone());
+                let dial = async move { dial_keep_alive(&connector, &url, wait).await };
                 let mut connection = address.connect(dial).await?;
                 (ask(&mut connection, question()?, wait).await?, connection)
             }
@@ -151,7 +149,7 @@ impl Pool {
         let status = answer.status();
         let body = read_all(answer.into_body(), ANSWER_BYTES_MAX, wait).await?;
         if status.is_success() {
-            address.dialer.confirm(url, Instant::now());
+            self.connector.confirm_addresses(url);
         }
         address.keep(connection);
         Ok((status, body))
@@ -253,7 +251,7 @@ mod tests {
         let (release, released) = oneshot::channel();
         let slow_dial = async move {
             released.await.unwrap();
-            PeerDialer::default().dial(&plain(), &url, Duration::from_secs(30)).await
+            dial_keep_alive(&plain(), &url, Duration::from_secs(30)).await
         };
         assert!(address.connect(slow_dial).now_or_never().is_none());
 

@@ -250,6 +250,16 @@ async fn both_ways(mut a: TestMember, mut b: TestMember) {
     assert!(a.transport.active_since(MemberId(2)).is_none());
 }
 
+/// Members that are connected by their streams alone have dialed neither a POST nor a probe.
+#[tokio::test]
+async fn streams_leave_the_addresses_for_a_time_without_dns() {
+    let (a, b) = (node(1, 7).await, node(2, 7).await);
+    introduce(&[&a, &b]);
+    until(|| writable(&b, 1)).await;
+    let known = a.transport.inner.context.config.connector.last_addresses(&b.url);
+    assert_eq!(known, Some(vec![b.url.host.parse().unwrap()]));
+}
+
 #[tokio::test]
 async fn a_removed_member_leaves_no_metrics() {
     let (a, id) = (node(1, 7).await, MemberId(0x90_0e));

@@ -13,6 +13,7 @@ pub mod disconnect;
 pub mod dns;
 mod dns_query;
 pub mod http1;
+mod last_addresses;
 pub mod listen;
 mod other_runtime;
 pub mod progress;

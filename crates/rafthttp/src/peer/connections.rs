@@ -16,11 +16,11 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::super::client::{Connection, timed_out};
-use super::super::peer_dialer::PeerDialer;
+use super::super::client::{Connection, dial_keep_alive, timed_out};
 use super::super::{Config, PROBE_INTERVAL};
 use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::url::Url;
+use rusd_transport::tls::Connector;
 
 /// A connection that was idle for longer is not used, since it may have broken unnoticed.
 const IDLE_MAX: Duration = PROBE_INTERVAL.saturating_add(Duration::from_secs(2));
@@ -32,12 +32,12 @@ pub(super) struct Connections {
     idle: Mutex<Vec<(Url, Instant, Connection)>>,
     in_use: AtomicUsize,
     released: Notify,
-    dialer: PeerDialer,
 }
 
 /// A connection in use. Dropping it closes the connection.
 pub(super) struct Checkout<'a> {
     pool: &'a Connections,
+    connector: &'a Connector,
     url: &'a Url,
     connection: Option<Connection>,
 }
@@ -47,14 +47,15 @@ impl Connections {
     /// repeated: a forwarded proposal that has arrived would be applied twice.
     pub(super) async fn send<'a>(
         &'a self,
-        config: &Config,
+        config: &'a Config,
         url: &'a Url,
         request: Request<Full<Bytes>>,
         wait: Duration,
     ) -> io::Result<(Response<Incoming>, Checkout<'a>)> {
         let connection = self.get(config, url).await?;
         self.in_use.fetch_add(1, Ordering::SeqCst);
-        let mut checkout = Checkout { pool: self, url, connection: None };
+        let mut checkout =
+            Checkout { pool: self, connector: &config.connector, url, connection: None };
         let sender = &mut checkout.connection.insert(connection).sender;
         let response = timeout(wait, async {
             sender.ready().await?;
@@ -70,7 +71,7 @@ impl Connections {
             return Ok(connection);
         }
         let error =
-            match self.dialer.dial(&config.request_connector(), url, config.dial_timeout).await {
+            match dial_keep_alive(&config.request_connector(), url, config.dial_timeout).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => error,
             };
@@ -99,9 +100,8 @@ impl Connections {
 impl Checkout<'_> {
     /// Keeps the connection for the next request. The response must have been read to its end.
     pub(super) fn keep(mut self) {
-        let now = SystemClock.now();
-        self.pool.dialer.confirm(self.url, now);
-        let kept = self.connection.take().map(|it| (self.url.clone(), now, it));
+        self.connector.confirm_addresses(self.url);
+        let kept = self.connection.take().map(|it| (self.url.clone(), SystemClock.now(), it));
         self.pool.idle.lock().extend(kept);
     }
 }

@@ -6,9 +6,11 @@ use super::reloadable::LOOK_INTERVAL;
 use super::reloadable::{FreshConfig, Material, Stamp};
 use super::trust::Trust;
 use super::{CONNECT_TIMEOUT, TCP_KEEPALIVE, TlsInfo, Unfit, expiry, handshake, invalid};
+use crate::last_addresses::LastAddresses;
 use crate::{addresses, other_runtime};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use rusd_base::clock::{Clock as _, SystemClock};
 use rusd_base::threads;
 use rusd_base::url::Url;
 use rustls::ClientConfig;
@@ -53,6 +55,8 @@ pub struct Connector {
     from: Option<IpAddr>,
     dial_runtime: Option<Handle>,
     handshake_timeout: Option<Duration>,
+    /// Shared by all clones, so that one kind of connection gains from the lookups of the others.
+    last_addresses: Arc<LastAddresses>,
 }
 
 /// Runs `work` on `runtime`, or here.
@@ -91,6 +95,7 @@ impl Connector {
             from: None,
             dial_runtime: None,
             handshake_timeout: None,
+            last_addresses: Arc::default(),
         }
     }
 
@@ -132,7 +137,21 @@ impl Connector {
         let (host, port) = url.dialled();
         let (host, runtime) = (host.to_string(), self.dial_runtime.as_ref());
         let lookup = run_on(runtime, async move { addresses::find(&host, port).await });
-        tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.map_err(|_| timed_out(url))?
+        let found =
+            tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.map_err(|_| timed_out(url))??;
+        self.last_addresses.record(url, found.clone(), SystemClock.now());
+        Ok(found)
+    }
+
+    /// The result of the last successful [`Connector::lookup`] of the URL's host, by any clone. It
+    /// expires 30 s after that lookup or the last [`Connector::confirm_addresses`].
+    pub fn last_addresses(&self, url: &Url) -> Option<Vec<SocketAddr>> {
+        self.last_addresses.get(url, SystemClock.now())
+    }
+
+    /// Records a successful response at `url`, which renews its [`Connector::last_addresses`].
+    pub fn confirm_addresses(&self, url: &Url) {
+        self.last_addresses.confirm(url, SystemClock.now());
     }
 
     /// As [`Connector::connect_within`], with the result of a [`Connector::lookup`].
