@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"net/http"
 	"path"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/gogo/protobuf/proto"
 	"github.com/golang/protobuf/jsonpb"
@@ -24,7 +26,10 @@ import (
 // jsonClient uses the JSON gateway over HTTP/1.1. Like Patroni up to 4.0.5, it moves on to the next member only when a
 // connection fails or times out, and never after an error response.
 type jsonClient struct {
-	http    *http.Client
+	http *http.Client
+	// watches waits only so long for the head of a response. A watch has no deadline, and a member that starts without a
+	// quorum takes connections but answers none.
+	watches *http.Client
 	urls    []string
 	current atomic.Int64
 }
@@ -35,9 +40,17 @@ var gatewayPaths = map[string]string{
 	"Authenticate": "auth/authenticate",
 }
 
+func newJSONClient(urls []string, config *tls.Config, timeout time.Duration) *jsonClient {
+	return &jsonClient{
+		http:    &http.Client{Transport: &http.Transport{TLSClientConfig: config}},
+		watches: &http.Client{Transport: &http.Transport{TLSClientConfig: config, TLSHandshakeTimeout: timeout, ResponseHeaderTimeout: timeout}},
+		urls:    urls,
+	}
+}
+
 func connectJSON(l *Load, members []*cluster.Member) client {
-	c := &jsonClient{http: &http.Client{Transport: &http.Transport{TLSClientConfig: members[0].TLS}}, urls: endpoints(members)}
-	l.afterClose = append(l.afterClose, c.http.CloseIdleConnections)
+	c := newJSONClient(endpoints(members), members[0].TLS, l.CallTimeout())
+	l.afterClose = append(l.afterClose, c.http.CloseIdleConnections, c.watches.CloseIdleConnections)
 	return streamer(c.post)
 }
 
@@ -56,7 +69,11 @@ func (c *jsonClient) post(ctx context.Context, request proto.Message, receive fu
 		}
 		return err
 	}
-	reply, err := c.http.Do(post)
+	sender := c.http
+	if path.Base(method) == "Watch" {
+		sender = c.watches
+	}
+	reply, err := sender.Do(post)
 	if err != nil {
 		return connectionFailed(errors.Unwrap(err))
 	}
