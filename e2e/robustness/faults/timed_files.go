@@ -118,6 +118,8 @@ func rollBack(f *injection) {
 func offlineDefrag(f *injection) {
 	// toolStartTime is enough for the tool to open the file.
 	const toolStartTime = 2 * time.Second
+	// downtime lets clients find the port closed and move on. etcd takes that long to stop, and rusd milliseconds.
+	const downtime = time.Second
 	tool := &harness.Node{Bin: f.Programs.Etcdutl, Args: []string{"defrag", "--data-dir", f.target.Dir}, Log: filepath.Join(f.Dir, "etcdutl.log")}
 	step.Must(tool.Start())
 	defer tool.Kill()
@@ -129,5 +131,6 @@ func offlineDefrag(f *injection) {
 	f.wait()
 	f.target.Halt("term")
 	tool.WaitExit(f.Patience)
+	time.Sleep(downtime)
 	f.target.Resume()
 }
