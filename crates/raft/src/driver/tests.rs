@@ -474,6 +474,65 @@ fn an_ignored_early_campaign_is_repeated_as_soon_as_etcd_would_begin_one() {
     }
 }
 
+/// Without a pre-vote, a false alarm would raise the term and depose a healthy leader.
+#[test]
+fn without_pre_vote_a_refused_connection_starts_no_early_campaign() {
+    let mut voter = led(3).remove(1);
+    voter.raw.raft.pre_vote = false;
+    for _ in 1..voter.election_ticks() {
+        voter.tick();
+        voter.report_refusal(MemberId(1));
+        assert_eq!(sent(&mut voter), []);
+    }
+    assert_eq!(voter.status().term, 2);
+}
+
+/// `count` members that have applied the removal of the first, which led.
+fn after_leader_removal(count: u64, pre_vote: bool) -> Vec<Driver<NoArchive>> {
+    let mut nodes = led(count);
+    let change = rusd_cluster::members::remove_change(MemberId(1));
+    nodes[0].propose_change(&change).unwrap();
+    settle(&mut nodes);
+    for node in &mut nodes {
+        node.raw.raft.pre_vote = pre_vote;
+        node.apply_conf_change(&Change::V1(change.clone())).unwrap();
+    }
+    nodes
+}
+
+#[test]
+fn a_removed_leader_is_replaced_early_and_in_one_term_also_without_pre_vote() {
+    for (count, pre_vote) in [3, 5, 7].into_iter().flat_map(|n| [(n, true), (n, false)]) {
+        let mut nodes = after_leader_removal(count, pre_vote);
+        for _ in 0..FIRST_CAMPAIGN_TICKS {
+            nodes[1..].iter_mut().for_each(Driver::tick);
+            talk(&mut nodes, |message| message.to == 1 || message.from == 1);
+        }
+        assert!(nodes[1].status().is_leader, "{count} members, pre-vote: {pre_vote}");
+        for _ in 0..3 * nodes[1].election_ticks() {
+            nodes[1..].iter_mut().for_each(Driver::tick);
+            talk(&mut nodes, |message| message.to == 1 || message.from == 1);
+        }
+        assert!(nodes[1..].iter().all(|node| node.status().term == 3));
+    }
+}
+
+/// etcd's voters ignore the first campaign here too.
+#[test]
+fn without_pre_vote_an_ignored_campaign_after_a_removal_is_repeated_in_etcds_range() {
+    for (count, id) in [3, 5, 7].into_iter().flat_map(|n| (2..=n).map(move |id| (n, id))) {
+        let mut voter = after_leader_removal(count, false).remove(id as usize - 1);
+        let timeout = voter.election_ticks();
+        let campaigns = |_: &usize| {
+            voter.tick();
+            sent(&mut voter).iter().any(|it| it.get_msg_type() == MessageType::MsgRequestVote)
+        };
+        let ticks: Vec<usize> = (1..2 * timeout).filter(campaigns).collect();
+        let heeded = ticks.iter().filter(|&&tick| tick >= timeout).count();
+        assert_eq!(heeded, 1, "member {id} of {count} campaigns at {ticks:?}");
+    }
+}
+
 #[test]
 fn an_etcd_candidate_gets_no_vote_before_the_election_timeout() {
     let mut voter = led(3).remove(2);
