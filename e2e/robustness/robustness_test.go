@@ -146,6 +146,27 @@ func TestRepeatedScenarioSaysWhy(t *testing.T) {
 	}
 }
 
+func TestLogsAreKeptIfRusdFailedOrWasWorseInAnyRun(t *testing.T) {
+	s := step.Get(versusSyntax.Parse("clients=json; pause m2"))
+	failing := func(calls float64) run {
+		return run{outcome{Counts: check.Counts{"json": {check.FailedCalls: calls}}}, &outcome{}}
+	}
+	for name, c := range map[string]struct {
+		trial trial
+		want  bool
+	}{
+		"passed at once":      {trial{runs: []run{failing(1)}}, false},
+		"passed on a repeat":  {trial{runs: []run{failing(60), failing(1)}}, true},
+		"repeated a void run": {trial{runs: []run{{failing(60).rusd, &outcome{Aborted: "no port"}}, failing(1)}}, false},
+		"passed without etcd": {trial{runs: []run{{rusd: failing(60).rusd}}}, false},
+		"failed":              {trial{runs: []run{failing(1)}, failures: []string{"lost write"}}, true},
+	} {
+		if c.trial.scenario = s; c.trial.keepsLogs() != c.want {
+			t.Errorf("%s: keepsLogs is not %t", name, c.want)
+		}
+	}
+}
+
 func TestPresetsReadTheReplayTextsOfEarlierReleases(t *testing.T) {
 	s := step.Get(versusSyntax.Parse("members=5 election-timeout=3s auth=true; hang-fsync; pause m2 after=4s;"))
 	if m := s.Model(); m.Count(cluster.IsVoter) != 5 || !m.Auth || !m.PeerTLS || s.FaultTime() != 2*19*time.Second {

@@ -74,6 +74,13 @@ type trial struct {
 
 func (t *trial) last() outcome { return t.runs[len(t.runs)-1].rusd }
 
+// keepsLogs reports whether the scenario has failed, or rusd was clearly worse than etcd in one of its runs. A repeat may
+// not hit the same race, so those logs can be the only trace of a bug.
+func (t *trial) keepsLogs() bool {
+	wasWorse := func(r run) bool { return r.etcd != nil && !r.isVoid() && len(r.worse(t.scenario)) > 0 }
+	return len(t.failures) > 0 || slices.ContainsFunc(t.runs, wasWorse)
+}
+
 // run plays the scenarios of the seeds, and fails if rusd fails any.
 func (r *runner) run(generate func(seed int64) faults.Scenario) {
 	if dir := os.Getenv(dirVariable); dir != "" {
@@ -156,7 +163,10 @@ func (r *runner) playAll(trials []*trial) (failed []*trial) {
 			}
 		}
 		if r.report(t, dir, time.Since(start)); len(t.failures) > 0 {
-			failed, harness.KeepLogs = append(failed, t), true
+			failed = append(failed, t)
+		}
+		if t.keepsLogs() {
+			harness.KeepLogs = true
 		} else if !keepAll {
 			step.Must(os.RemoveAll(dir))
 		}
@@ -171,9 +181,12 @@ func (r *runner) report(t *trial, dir string, elapsed time.Duration) {
 	replay, page := r.replayCommand(t.scenario[:cmp.Or(t.last().Played, len(t.scenario))]), step.Get(os.Create(filepath.Join(dir, "timeline.html")))
 	step.Must(errors.Join(writeTimeline(page, replay, t.failures, t.runs), page.Close()))
 	if len(t.failures) > 0 {
-		result, lines = "FAILED", append(lines, "replay: "+replay, "timeline, next to the logs: "+page.Name())
+		result, lines = "FAILED", append(lines, "replay: "+replay)
 	} else {
 		lines = append(lines, whyRepeated(t.scenario, t.runs)...)
+	}
+	if t.keepsLogs() {
+		lines = append(lines, "timeline, next to the logs: "+page.Name())
 	}
 	for i, played := range t.runs {
 		if r.verbose || len(t.failures) > 0 && i == len(t.runs)-1 {
