@@ -36,7 +36,11 @@ func (r *runner) publishComplete(all []check) {
 // publish copies the result into docs, writes the tables of the README and the testing page from it, and merges the
 // benchmarks that ran on this machine into their page. Those of another machine were published there.
 func (r *runner) publish(all []check) {
-	markdown.ReplaceBlock(filepath.Join(r.root, readmePage), "tiers", suiteTable(&r.record, all))
+	// The previous table names its own commit, and tells a reader more than one in which no suite has run.
+	if slices.ContainsFunc(all, func(c check) bool { return r.record.Checks[c.name].Suite != nil }) {
+		markdown.ReplaceBlock(filepath.Join(r.root, readmePage), "tiers", suiteTable(&r.record, all))
+	}
+	markdown.ReplaceBlock(filepath.Join(r.root, readmePage), "checks", checkSummary(&r.record, all))
 	markdown.ReplaceBlock(filepath.Join(r.root, testingPage), "release", checkTable(&r.record, all))
 	r.record.write(filepath.Join(r.root, publishedRecord))
 	for _, c := range all {

@@ -135,8 +135,8 @@ func TestPublishWritesBothTables(t *testing.T) {
 	r := play(t, context.Background(), root, all)
 	r.publishComplete(all)
 	pages := shell(t, root, "cat README.md docs/testing.md docs/release.json")
-	for _, want := range []string{"| **3.5.17** | 6 | 5 | 5 |\n| Tier 1: smoke | 3 | 2 | 2 |\n| Tier 2: these and all others | 6 | 5 | 5 |\n\nAll 2 checks",
-		"All 2 checks have passed on", r.record.Commit} {
+	for _, want := range []string{"| **3.5.17** | 6 | 5 | 5 |\n| Tier 1: smoke | 3 | 2 | 2 |\n| Tier 2: these and all others | 6 | 5 | 5 |\n",
+		"All 2 checks of", "All 2 checks have passed on", r.record.Commit} {
 		if !strings.Contains(pages, want) {
 			t.Errorf("the pages lack %q", want)
 		}
@@ -160,6 +160,23 @@ func TestPartialResultShowsWhatFailedAndWhatDidNotRun(t *testing.T) {
 	play(t, context.Background(), root, all[:2], "old").publish(all)
 	requirePages(t, root, "| **3.6.17** | 5 | 5 | 4 |\n| **3.7** | | | not run |", "1 of the 3 checks of", "**Failed:** `old`.",
 		"Not run on that commit: `new`.", "Failed: `old`.")
+}
+
+func TestTheLastSuiteTableStaysUntilASuiteHasRunOnTheNewServer(t *testing.T) {
+	const report = `{"versions": {"suite": "3.6.17"}, "passed": 4}`
+	root, ctx := repository(t), context.Background()
+	all := []check{build, {name: "suite", suite: "3.6", script: "echo '" + report + `' >"$OUT/suite.json"`}}
+	older := play(t, ctx, root, all)
+	older.publish(all)
+	shell(t, root, "touch main.rs && "+commitAll)
+
+	newer := play(t, ctx, root, all[:1])
+	newer.publish(all)
+	requirePages(t, root, "packaged build of `"+older.head[:10], "| **3.6.17** | 4 | 4 | 4 |",
+		"1 of the 2 checks of [`make release-check`](docs/testing.md#releases) have passed on `"+newer.head[:10])
+	shell(t, root, commitAll)
+	play(t, ctx, root, all).publish(all)
+	requirePages(t, root, "packaged build of `"+newer.head[:10])
 }
 
 func TestContinueOnAnotherMachineRunsOnlyWhatIsMissing(t *testing.T) {

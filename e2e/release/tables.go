@@ -10,7 +10,7 @@ import (
 // tieredSuite is the suite whose tiers the README shows. Its last tier is all of it.
 const tieredSuite = "3.5"
 
-// suiteTable is the README's part of the result.
+// suiteTable is the README's table of etcd's suites.
 func suiteTable(r *record, all []check) string {
 	text := fmt.Sprintf("etcd's own end-to-end suites, on the packaged build of `%.10s` and on etcd, with %s cores:\n\n"+
 		"| Suite | Tests | etcd passes | rusd passes of those |\n|---|--:|--:|--:|\n", r.Commit, r.cores())
@@ -32,7 +32,12 @@ func suiteTable(r *record, all []check) string {
 			text += fmt.Sprintf("| Tier %d: these and all others | %d | %d | %d |\n", last, counted+len(suite.Apart), counted, suite.Passed)
 		}
 	}
-	text += fmt.Sprintf("\n%s checks of [`make release-check`](docs/testing.md#releases) have passed on that commit.\n", r.share(all))
+	return text
+}
+
+// checkSummary is the README's count of the checks that have passed, with the names of those that have failed.
+func checkSummary(r *record, all []check) string {
+	text := fmt.Sprintf("%s checks of [`make release-check`](docs/testing.md#releases) have passed on `%.10s`.\n", r.share(all), r.Commit)
 	if failed := slices.DeleteFunc(r.pending(all), func(name string) bool { return !r.Checks[name].hasFailed() }); len(failed) > 0 {
 		text += "Failed: `" + strings.Join(failed, "`, `") + "`.\n"
 	}
