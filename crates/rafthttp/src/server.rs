@@ -20,11 +20,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::codec::{FRAME_BYTES_MAX, decode_message};
 use super::peer::Stream;
 use super::receive::{self, forbidden};
-use super::{StepError, Transport, wire};
+use super::{Config, StepError, Transport, wire};
 use rusd_base::clock::{Clock, SystemClock};
 use rusd_base::ids::MemberId;
 use rusd_base::release;
 use rusd_obs::metrics::metrics;
+use rusd_transport::ack_timeout::AckTimeout;
 use rusd_transport::http1::{Ended, WriteOn};
 use rusd_transport::response::{Answer, allow, failure as refuse, no_content, typed};
 
@@ -187,7 +188,17 @@ fn open_stream(transport: &Transport, request: &Request<Body>) -> Result<Respons
     let body = ReceiverStream::new(body).map(Ok::<_, Infallible>).take_until(ended);
     let mut response = Response::new(Body::from_stream(body));
     response.extensions_mut().insert(WriteOn(context.stream_runtime.clone()));
+    response.extensions_mut().insert(stream_ack_timeout(&context.config));
     Ok(response)
+}
+
+/// After how long a stream on a dead link is given up, so that its messages go by POST. A link on
+/// which each direction takes just under one of the two timeouts still carries a stream.
+///
+/// DEVIATION: etcd has only the write timeout, which begins when the send buffer is full (v3.5.17
+/// `client/pkg/transport/timeout_conn.go`). With little traffic that takes minutes.
+fn stream_ack_timeout(config: &Config) -> AckTimeout {
+    AckTimeout(config.read_timeout.saturating_add(config.write_timeout))
 }
 
 async fn snapshot(State(transport): State<Transport>, request: Request<Body>) -> Answer {

@@ -261,6 +261,23 @@ async fn streams_leave_the_addresses_for_a_time_without_dns() {
 }
 
 #[tokio::test]
+async fn a_stream_on_a_dead_link_is_given_up_after_both_timeouts() {
+    use rusd_transport::ack_timeout::AckTimeout;
+    let (a, b) = (node_with(1, 7, tcp(([127, 0, 0, 1], 0).into()), WAIT).await, node(2, 7).await);
+    a.transport.add_peer(MemberId(2), vec![b.url.clone()]);
+    for kind in ["message", "msgapp"] {
+        let mut headers = wire::introduction(&b.transport.inner.context.config);
+        headers.insert(wire::X_RAFT_TO, http::HeaderValue::from_static("1"));
+        let path = format!("/raft/stream/{kind}/2");
+        let request = client::request(http::Method::GET, &a.url, &path, headers, Bytes::new());
+        let service = TowerToHyperService::new(a.transport.router());
+        let response = hyper::service::Service::call(&service, request.unwrap()).await.unwrap();
+        let expected = AckTimeout(WAIT + a.transport.inner.context.config.write_timeout);
+        assert_eq!(response.extensions().get(), Some(&expected), "{kind}");
+    }
+}
+
+#[tokio::test]
 async fn a_removed_member_leaves_no_metrics() {
     let (a, id) = (node(1, 7).await, MemberId(0x90_0e));
     let lines = || metrics().text().lines().filter(|line| line.contains(&id.to_string())).count();

@@ -1,6 +1,7 @@
 //! Connections: listeners, HTTP/1 and HTTP/2 servers, TLS and DNS, each behaving as Go's does where
 //! clients can tell. It never looks into etcd's requests or Raft messages.
 
+pub mod ack_timeout;
 mod address_literal;
 mod address_order;
 pub mod addresses;

@@ -18,6 +18,8 @@ use rusd_pb::raftpb::Message;
 
 /// Messages taken out of a queue at once.
 const BATCH_MESSAGES_MAX: usize = 1024;
+/// Why a stream has ended, if the HTTP server has dropped its body. It does not say more.
+const CONNECTION_ENDED: &str = "connection closed by the peer, or timed out";
 
 /// The writing end of a stream that the peer dialled.
 pub(super) struct StreamWriter {
@@ -145,7 +147,7 @@ impl StreamWriter {
             let mut action = "write";
             tokio::select! {
                 biased;
-                () = frames.closed() => return ("write", "connection closed by the peer"),
+                () = frames.closed() => return ("write", CONNECTION_ENDED),
                 count = drain.rx.recv_many(&mut batch, BATCH_MESSAGES_MAX) => {
                     if count == 0 {
                         return ("write", "stopped");
@@ -197,7 +199,7 @@ impl StreamWriter {
                 self.contact.counters.sent_bytes.inc_by(count);
                 return Ok(());
             }
-            Ok(Err(_)) => Err("connection closed by the peer"),
+            Ok(Err(_)) => Err(CONNECTION_ENDED),
             Err(_) => Err("i/o timeout"),
         };
         self.contact.counters.sent_failures.inc();

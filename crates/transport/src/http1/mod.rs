@@ -13,6 +13,7 @@ mod target;
 
 pub use target::LongQuery;
 
+use super::ack_timeout::AckTimeout;
 use super::app::{App, PeerInfo};
 use super::disconnect::Disconnect;
 use super::other_runtime;
@@ -27,6 +28,7 @@ use http::header::{CONNECTION, HeaderValue};
 use http::{Extensions, Method, Request, Response, StatusCode};
 use parking_lot::Mutex;
 use std::future::Future;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,7 +133,7 @@ pub(super) async fn serve<A, S, O>(
     stopping: watch::Receiver<bool>,
 ) where
     A: App,
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    S: AsyncRead + AsyncWrite + AsFd + Unpin + Send + 'static,
     O: Future<Output = ()>,
 {
     let (socket, output) = tokio::io::split(stream);
@@ -189,7 +191,7 @@ enum Next {
     WriteOn(Handle, Box<Response<Body>>),
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection<S> {
+impl<S: AsyncRead + AsyncWrite + AsFd + Unpin + Send + 'static> Connection<S> {
     /// Waits for the next head; `None` if there is none.
     async fn head(&mut self) -> Result<Option<Bytes>, BadHead> {
         let input = &mut self.input;
@@ -293,6 +295,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection<S> {
 
     /// Writes the response to a request that has been read whole, and closes the connection.
     async fn write_last(mut self, asked: AnswerTerms, response: Response<Body>) {
+        if let Some(timeout) = response.extensions().get::<AckTimeout>() {
+            // Neither half gives access to the socket.
+            let stream = self.input.socket.unsplit(self.output);
+            if let Err(error) = timeout.set_on(&stream) {
+                tracing::debug!(%error, "failed to set TCP_USER_TIMEOUT");
+            }
+            (self.input.socket, self.output) = tokio::io::split(stream);
+        }
         let mut feed = Feed::done();
         tokio::select! {
             biased;

@@ -38,6 +38,7 @@ use socket::{Detached, Socket};
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
@@ -304,7 +305,7 @@ async fn first_bytes(stream: &mut (impl AsyncRead + Unpin)) -> (BytesMut, bool) 
 async fn http<A, S>(shared: &Arc<Server<A>>, mut stream: S, info: PeerInfo, held: Held)
 where
     A: App,
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    S: AsyncRead + AsyncWrite + AsFd + Unpin + Send + 'static,
 {
     let mut stopping = shared.stopping.clone();
     let is_peer = shared.options.peer;

@@ -11,6 +11,7 @@ use rusd_base::threads;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use std::collections::HashSet;
 use std::io::{self, IoSlice};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -165,6 +166,12 @@ impl<S: Unpin> Guarded<S> {
             true => Err(io::Error::other("tls: the certificate is trusted no more")),
             false => Ok(Pin::new(&mut self.stream)),
         }
+    }
+}
+
+impl<S: AsFd> AsFd for Guarded<tokio_rustls::server::TlsStream<S>> {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.stream.get_ref().0.as_fd()
     }
 }
 
