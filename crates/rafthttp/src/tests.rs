@@ -260,6 +260,35 @@ async fn streams_leave_the_addresses_for_a_time_without_dns() {
     assert_eq!(known, Some(vec![b.url.host.parse().unwrap()]));
 }
 
+/// The lookup is left to a runtime that does not run yet, so it times out and asks no name server.
+#[tokio::test]
+async fn a_dial_goes_to_the_last_addresses_if_its_lookup_fails() {
+    let peer = node(2, 7).await;
+    for has_last_addresses in [false, true] {
+        let dialer = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let connector = plain();
+        if has_last_addresses {
+            connector.lookup(&peer.url).await.unwrap();
+        }
+        let connector = connector.dialing_on(dialer.handle().clone());
+        let mut dial = Box::pin(client::dial_keep_alive(&connector, &peer.url, WAIT));
+        tokio::time::pause();
+        // Longer than the lookup's timeout, and shorter than that and `WAIT` together.
+        let early = timeout(Duration::from_secs(31), &mut dial).await;
+        tokio::time::resume();
+
+        let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+        std::thread::spawn(move || dialer.block_on(stopped));
+        let dialed = match early {
+            Ok(dialed) => dialed,
+            Err(_) => dial.await,
+        };
+        let expected = if has_last_addresses { Ok(()) } else { Err(std::io::ErrorKind::TimedOut) };
+        assert_eq!(dialed.map(drop).map_err(|error| error.kind()), expected);
+        drop(stop);
+    }
+}
+
 #[tokio::test]
 async fn a_stream_on_a_dead_link_is_given_up_after_both_timeouts() {
     use rusd_transport::ack_timeout::AckTimeout;
