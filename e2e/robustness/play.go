@@ -31,6 +31,8 @@ type outcome struct {
 	Calls map[string]map[string]int
 	Notes []string
 	Spans []history.Span
+	// EscapedRollBack is that of faults.Env.
+	EscapedRollBack bool
 	// Played is the number of steps that had begun.
 	Played int
 	// SchedulingDelay is the mean time by which this process's timers were late.
@@ -86,6 +88,7 @@ func (p *player) play() outcome {
 		p.checkHistory()
 	}
 	p.result.SchedulingDelay, p.result.Spans = p.schedulingDelay(), p.Timeline.Spans()
+	p.result.EscapedRollBack = p.EscapedRollBack.Load()
 	if (err != nil || p.result.violated() != "") && !p.Reference {
 		p.KeepData()
 	}

@@ -60,7 +60,8 @@ func (r run) limit(f figure, s faults.Scenario) float64 {
 	case check.WriteGap:
 		margin = electionJitter.Seconds()
 	case check.WatchSilence:
-		margin = electionJitter.Seconds() + r.isolatedLagSeconds(s)
+		// A member that waits for its disk has no events either, although it can still refuse to give a stale backup.
+		margin = electionJitter.Seconds() + r.lagSeconds(s, faults.Isolating|faults.DelaysFsyncs)
 	case check.FailedCalls:
 		// The calls of one second, which may be in flight when a member fails.
 		margin = float64(max(1, s.Load().Callers)) / s.Load().Pause.Seconds()
@@ -72,17 +73,17 @@ func (r run) limit(f figure, s faults.Scenario) float64 {
 	case check.StaleBackups:
 		// The members take turns.
 		perMember := clients.BackupInterval.Seconds() * float64(s.Model().Count(cluster.IsMember))
-		margin = float64(electionJitter/clients.BackupInterval) + r.isolatedLagSeconds(s)/perMember
+		margin = float64(electionJitter/clients.BackupInterval) + r.lagSeconds(s, faults.Isolating)/perMember
 	case check.FailedBackups:
 		margin = float64(electionJitter / clients.BackupInterval)
 	}
 	return toleratedRatio*etcd + margin
 }
 
-// isolatedLagSeconds returns for how much longer rusd's cluster took writes than etcd's, if the scenario cuts a member off.
-// On both servers that member's watchers and backups then stand still, which counts only while the others go on.
-func (r run) isolatedLagSeconds(s faults.Scenario) float64 {
-	if !s.Has(faults.Isolating) {
+// lagSeconds returns for how much longer rusd's cluster took writes than etcd's, if the scenario has one of these faults,
+// which keep a member behind. On both servers that member then stands still, which counts only while the others go on.
+func (r run) lagSeconds(s faults.Scenario, causes faults.Trait) float64 {
+	if !s.Has(causes) {
 		return 0
 	}
 	etcd, rusd := r.etcd.Counts[history.AllEndpoints], r.rusd.Counts[history.AllEndpoints]
@@ -131,6 +132,10 @@ func isComparable(f figure, s faults.Scenario) bool {
 
 // worse returns the figures in which rusd is clearly worse than etcd.
 func (r run) worse(s faults.Scenario) (worse []figure) {
+	// A race then left etcd with a healthy quorum, and rusd with none. Wrong results still count.
+	if r.etcd.EscapedRollBack && !r.rusd.EscapedRollBack {
+		return nil
+	}
 	for _, client := range clients.KindNames() {
 		for _, metric := range check.Availability {
 			if f := (figure{client, metric}); isComparable(f, s) && r.rusd.Counts[client][metric] > r.limit(f, s) {

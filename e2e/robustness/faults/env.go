@@ -32,6 +32,8 @@ type Env struct {
 	// WithoutSelfJoin starts wiped members as etcd would, which must lose a write.
 	WithoutSelfJoin bool
 	Counts          check.Counts
+	// EscapedRollBack is set if a member that was rolled back had its entries again before the leader crashed.
+	EscapedRollBack atomic.Bool
 
 	// groups has a *sync.Mutex for each group of each member, so that a fault that overruns delays the next of its group.
 	groups sync.Map

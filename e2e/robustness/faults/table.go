@@ -15,9 +15,9 @@ var Kinds = []*Kind{
 	startOnCopy, copyBack, rollBackDisk, restoreSnapshot,
 	freezeClient, compact, failTransaction, grantLeases, newRound,
 
-	timed("slow-fsync", "fsync", 4, graded, slowFsync),
-	timed("hang-fsync", "fsync", 2, 0, hangFsync),
-	timed("hang-fsync-twice", "fsync", 1, once, hangFsyncTwice),
+	timed("slow-fsync", "fsync", 4, graded|DelaysFsyncs, slowFsync),
+	timed("hang-fsync", "fsync", 2, DelaysFsyncs, hangFsync),
+	timed("hang-fsync-twice", "fsync", 1, once|DelaysFsyncs, hangFsyncTwice),
 	timed("fail-fsync", "fsync", 1, mayExit|MayLoseStore|FailsFsyncs, failFsync),
 	timed("full-disk", "free space", 2, mayExit|Sidelining, fullDisk),
 	timed("restart-on-full-disk", "free space", 1, mayExit|Sidelining, restartOnFullDisk),
@@ -91,6 +91,7 @@ const (
 	mayExit
 	// Isolating marks a fault that may keep a running member from learning whether the others have a quorum.
 	Isolating
+	DelaysFsyncs
 	DelaysLinks
 	FailsFsyncs
 	FailsLookups

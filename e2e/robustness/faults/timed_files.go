@@ -108,6 +108,9 @@ func rollBack(f *injection) {
 	for !proofOfLoss.MatchString(target.LogText()) && cluster.Sleep(caughtUp, logReadInterval) {
 	}
 	leader.Halt("kill")
+	if !proofOfLoss.MatchString(target.LogText()) {
+		f.EscapedRollBack.Store(true)
+	}
 	third.Resume()
 	f.wait()
 	leader.Resume()
