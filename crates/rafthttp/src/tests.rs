@@ -773,6 +773,49 @@ async fn raft_read_timeout_ends_a_silent_stream() {
     timeout(WAIT, again).await.expect("the silent stream was taken for dead");
 }
 
+/// The peer stands in for a link that carries an open stream, but is too slow for a dial.
+#[tokio::test]
+async fn a_silent_stream_is_read_until_a_new_one_replaces_it() {
+    use axum::response::IntoResponse as _;
+    use tokio_stream::wrappers::ReceiverStream;
+    let free = tcp(([127, 0, 0, 1], 0).into());
+    let mut member = node_with(1, 7, free.clone(), Duration::from_millis(300)).await;
+    let dials_allowed = Arc::new(tokio::sync::Semaphore::new(1));
+    let (opened, mut streams) = mpsc::unbounded_channel();
+    let (allowed, headers) =
+        (dials_allowed.clone(), wire::introduction(&member.transport.inner.context.config));
+    let stream = move || async move {
+        let Ok(permit) = allowed.try_acquire() else {
+            return (http::StatusCode::SERVICE_UNAVAILABLE, headers).into_response();
+        };
+        permit.forget();
+        let (frames, body) = mpsc::channel::<std::io::Result<Bytes>>(1);
+        opened.send(frames).unwrap();
+        (headers, axum::body::Body::from_stream(ReceiverStream::new(body))).into_response()
+    };
+    let router = axum::Router::new().route("/raft/stream/message/1", axum::routing::get(stream));
+    let (url, _server) = serve(&free, router).await;
+    member.transport.add_peer(MemberId(2), vec![url]);
+    let frame = |index| {
+        let mut out = bytes::BytesMut::new();
+        codec::Encoder::message().encode(&response(2, 1, index), &mut out);
+        Ok(out.freeze())
+    };
+
+    let first = timeout(WAIT, streams.recv()).await.unwrap().unwrap();
+    for index in 1..=2 {
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(member.transport.active_since(MemberId(2)), None);
+        first.send(frame(index)).await.expect("the silent stream is open");
+        assert_eq!(expect(&mut member, 1).await[0].index, index);
+    }
+    dials_allowed.add_permits(1);
+    let second = timeout(WAIT, streams.recv()).await.unwrap().unwrap();
+    timeout(WAIT, first.closed()).await.expect("the replaced stream is closed");
+    second.send(frame(3)).await.unwrap();
+    assert_eq!(expect(&mut member, 1).await[0].index, 3);
+}
+
 #[tokio::test]
 async fn slow_tls_handshake_gets_as_long_as_in_etcd() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -1,16 +1,20 @@
 //! The streams that this member dials at the peer: dialled again for ever, read into raft.
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::error::Error as _;
 use std::io;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use futures_util::future::Fuse;
 use http::{Method, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use prost::Message as _;
+use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::super::client::{self, Connection, exchange, read_all};
@@ -64,6 +68,16 @@ impl From<hyper::Error> for ReadError {
     }
 }
 
+/// What has become of the last stream. A new one is dialed unless it is live.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum StreamState {
+    Live,
+    /// It was reset, is broken, or has been silent for the read timeout.
+    CutOff,
+    /// The peer or its host has closed it, or there has been none.
+    Closed,
+}
+
 /// Dials the local member's own stream at the peer, for ever.
 pub(super) async fn read_loop(contact: Arc<Contact>, stream: Stream) {
     tracing::info!(
@@ -74,12 +88,20 @@ pub(super) async fn read_loop(contact: Arc<Contact>, stream: Stream) {
     );
     let mut retry = interval(DIAL_RETRY);
     retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // A firewall that rejects packets refuses dials too. But it resets or silences a stream, where
-    // the end of a process closes it.
-    let mut was_cut_off = false;
+    let state = watch::Sender::new(StreamState::Closed);
+    let mut changes = state.subscribe();
+    let mut reading = pin!(Fuse::terminated());
     loop {
         let accepted_before = *contact.accepted_streams.lock();
-        match dial(&contact, stream).await {
+        let dialed = while_reading(reading.as_mut(), dial(&contact, stream)).await;
+        let old = *state.borrow();
+        match dialed {
+            Ok((body, connection)) => {
+                state.send_replace(StreamState::Live);
+                reading.set(read(&contact, stream, body, connection, &state).fuse());
+            }
+            // The silent stream has resumed meanwhile.
+            Err(_) if old == StreamState::Live => {}
             Err(DialError::Unsupported) => {}
             Err(error @ DialError::NotFound { .. }) => {
                 // A joining peer dials once it knows this member, which outdates its response.
@@ -90,21 +112,52 @@ pub(super) async fn read_loop(contact: Arc<Contact>, stream: Stream) {
                 }
             }
             Err(error) => {
-                if error.is_refusal() && !was_cut_off {
+                // A firewall that rejects packets refuses dials too. But it resets or silences a
+                // stream, where the end of a process closes it.
+                if error.is_refusal() && old == StreamState::Closed {
                     contact.context.sink.refused(contact.id);
                 }
                 contact.deactivate(&stream, "dial", &error);
             }
-            Ok((body, _connection)) => {
-                let end = read(&contact, stream, body).await;
-                was_cut_off = !matches!(end, Ok(()) | Err(ReadError::Closed));
-            }
         }
-        retry.tick().await;
+        let next_dial = async {
+            let _ = changes.wait_for(|state| *state != StreamState::Live).await;
+            retry.tick().await;
+        };
+        while_reading(reading.as_mut(), next_dial).await;
     }
 }
 
-async fn read(contact: &Contact, stream: Stream, body: Incoming) -> Result<(), ReadError> {
+/// Waits for `work`, and meanwhile drives the reading of the last stream, if that has not ended.
+async fn while_reading<T>(
+    reading: Pin<&mut Fuse<impl Future<Output = ()>>>,
+    work: impl Future<Output = T>,
+) -> T {
+    tokio::select! {
+        biased;
+        never = reading.then(|()| std::future::pending::<Infallible>()) => match never {},
+        output = work => output,
+    }
+}
+
+/// Reads one stream to its end, and keeps `state` up to date.
+async fn read(
+    contact: &Contact,
+    stream: Stream,
+    body: Incoming,
+    _connection: Connection,
+    state: &watch::Sender<StreamState>,
+) {
+    report_established(contact, stream);
+    let end = read_until_lost(contact, stream, body, state).await;
+    state.send_replace(match end {
+        Ok(()) | Err(ReadError::Closed) => StreamState::Closed,
+        Err(_) => StreamState::CutOff,
+    });
+    report_lost(contact, stream, end);
+}
+
+fn report_established(contact: &Contact, stream: Stream) {
     contact.activate();
     tracing::info!(
         "stream-reader-type" = %stream,
@@ -112,7 +165,9 @@ async fn read(contact: &Contact, stream: Stream, body: Incoming) -> Result<(), R
         "remote-peer-id" = %contact.id,
         "established TCP streaming connection with remote peer"
     );
-    let end = read_until_lost(contact, stream, body).await;
+}
+
+fn report_lost(contact: &Contact, stream: Stream, end: Result<(), ReadError>) {
     let error = end.as_ref().map_or_else(ReadError::to_string, |()| "EOF".to_owned());
     tracing::warn!(
         "stream-reader-type" = %stream,
@@ -121,30 +176,46 @@ async fn read(contact: &Contact, stream: Stream, body: Incoming) -> Result<(), R
         error,
         "lost TCP streaming connection with remote peer"
     );
-    end.inspect_err(|reason| contact.deactivate(&stream, "read", reason))
+    if let Err(reason) = end {
+        contact.deactivate(&stream, "read", &reason);
+    }
 }
 
-/// Reads until the peer ends the stream or something is wrong with it.
+/// Reads until the peer ends the stream or something is wrong with it. A stream that is silent for
+/// the read timeout counts as lost, but stays open until a new one replaces it: on a link that is
+/// too slow for a dial, it is the only one to be had. etcd never gives it up.
 async fn read_until_lost(
     contact: &Contact,
     stream: Stream,
     mut body: Incoming,
+    state: &watch::Sender<StreamState>,
 ) -> Result<(), ReadError> {
     let mut decoder = match stream {
         Stream::Message => Decoder::message(),
         Stream::MsgApp => Decoder::msgapp(contact.local().0, contact.id.0),
     };
-    let _open = contact.count_open_stream();
+    let mut open = Some(contact.count_open_stream());
     let mut steps = Steps::default();
     let wait = contact.context.config.read_timeout;
     loop {
         steps.settle(contact).await?;
         let frame = match timeout(wait, body.frame()).await {
-            Err(_) => return Err(ReadError::Timeout),
+            Err(_) => {
+                if open.take().is_some() {
+                    state.send_replace(StreamState::CutOff);
+                    report_lost(contact, stream, Err(ReadError::Timeout));
+                }
+                continue;
+            }
             Ok(None) if decoder.is_between_frames() => return steps.finish(contact).await,
             Ok(None) => return Err(ReadError::Closed),
             Ok(Some(frame)) => frame?,
         };
+        if open.is_none() {
+            open = Some(contact.count_open_stream());
+            state.send_replace(StreamState::Live);
+            report_established(contact, stream);
+        }
         let Ok(data) = frame.into_data() else { continue };
         decoder.feed(&data);
         while let Some(received) =
