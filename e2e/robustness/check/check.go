@@ -133,8 +133,10 @@ func (c *checker) isStale(b history.Backup) bool {
 
 // hadQuorum reports whether writes were acknowledged shortly before a span of time, and sent and acknowledged shortly after.
 func (c *checker) hadQuorum(from, until history.Instant) bool {
-	return c.hasWrite(func(op history.Op) bool { return from-c.ElectionTimeout < op.Returned && op.Returned <= from }) &&
-		c.hasWrite(func(op history.Op) bool { return until <= op.Sent && op.Returned < until+c.ElectionTimeout })
+	// A member restarts in about a second, whatever the election timeout. A wider window would hide that outage.
+	window := min(c.ElectionTimeout, time.Second)
+	return c.hasWrite(func(op history.Op) bool { return from-window < op.Returned && op.Returned <= from }) &&
+		c.hasWrite(func(op history.Op) bool { return until <= op.Sent && op.Returned < until+window })
 }
 
 func (c *checker) hasWrite(condition func(history.Op) bool) bool {

@@ -207,3 +207,17 @@ func TestALockThatFailsAfterItsLeaseHasEndedLeavesNoKey(t *testing.T) {
 		}
 	}
 }
+
+// A member without a quorum gives its snapshot, and a leader's restart can take less than a long election timeout.
+func TestWritesAroundAnOutageProveNoQuorumWithinIt(t *testing.T) {
+	const backup = time.Minute
+	for distance, want := range map[time.Duration]bool{500 * time.Millisecond: true, 2 * time.Second: false} {
+		c := &checker{History: &history.History{}, Rules: Rules{ElectionTimeout: 3 * time.Second}}
+		for _, at := range []history.Instant{backup - distance, backup + distance} {
+			c.Ops = append(c.Ops, history.Op{Sent: at, Returned: at, Changed: true})
+		}
+		if c.hadQuorum(backup, backup) != want {
+			t.Errorf("with writes %v before and after, hadQuorum is not %t", distance, want)
+		}
+	}
+}
