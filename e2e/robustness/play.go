@@ -31,7 +31,7 @@ type outcome struct {
 	Calls map[string]map[string]int
 	Notes []string
 	Spans []history.Span
-	// EscapedRollBack is that of faults.Env.
+	// EscapedRollBack is set if a rolled-back member had its entries again before the leader crashed.
 	EscapedRollBack bool
 	// Played is the number of steps that had begun.
 	Played int

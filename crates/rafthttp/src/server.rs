@@ -196,7 +196,7 @@ fn open_stream(transport: &Transport, request: &Request<Body>) -> Result<Respons
 /// which each direction takes just under one of the two timeouts still carries a stream.
 ///
 /// DEVIATION: etcd has only the write timeout, which begins when the send buffer is full (v3.5.17
-/// `client/pkg/transport/timeout_conn.go`). With little traffic that takes minutes.
+/// `client/pkg/transport/timeout_conn.go`). The less traffic, the longer that takes.
 fn stream_ack_timeout(config: &Config) -> AckTimeout {
     AckTimeout(config.read_timeout.saturating_add(config.write_timeout))
 }

@@ -94,14 +94,14 @@ pub(super) async fn read_loop(contact: Arc<Contact>, stream: Stream) {
     loop {
         let accepted_before = *contact.accepted_streams.lock();
         let dialed = while_reading(reading.as_mut(), dial(&contact, stream)).await;
-        let old = *state.borrow();
+        let last_stream = *state.borrow();
         match dialed {
             Ok((body, connection)) => {
                 state.send_replace(StreamState::Live);
                 reading.set(read(&contact, stream, body, connection, &state).fuse());
             }
             // The silent stream has resumed meanwhile.
-            Err(_) if old == StreamState::Live => {}
+            Err(_) if last_stream == StreamState::Live => {}
             Err(DialError::Unsupported) => {}
             Err(error @ DialError::NotFound { .. }) => {
                 // A joining peer dials once it knows this member, which outdates its response.
@@ -114,7 +114,7 @@ pub(super) async fn read_loop(contact: Arc<Contact>, stream: Stream) {
             Err(error) => {
                 // A firewall that rejects packets refuses dials too. But it resets or silences a
                 // stream, where the end of a process closes it.
-                if error.is_refusal() && old == StreamState::Closed {
+                if error.is_refusal() && last_stream == StreamState::Closed {
                     contact.context.sink.refused(contact.id);
                 }
                 contact.deactivate(&stream, "dial", &error);
