@@ -17,6 +17,7 @@ pub(crate) use crate::actors::auth::AuthClient;
 pub(crate) use crate::actors::node_state::NodeState;
 pub(crate) use crate::actors::node_state::ShutdownGuard;
 pub(crate) use crate::actors::quota_keeper::handle::{PrefixQuotas, QuotaAttempt, QuotaPermit};
+pub(crate) use crate::actors::raft::handle::request_timeout;
 #[doc(hidden)]
 #[allow(deprecated)]
 pub use crate::deprecated::{auth_handle::AuthHandle, core::Core};

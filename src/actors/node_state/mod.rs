@@ -17,7 +17,7 @@ pub use store::PublishedStore;
 
 use rusd_base::error::{Error, Result};
 use rusd_base::ids::{ClusterId, MemberId};
-use rusd_cluster::lifecycle::{CallKind, Event, State};
+use rusd_cluster::lifecycle::{Availability, CallKind, Event, State};
 use rusd_cluster::self_join::JoinPhase;
 use std::marker::PhantomData;
 use std::ops::Deref;
@@ -163,6 +163,19 @@ impl NodeState {
             let _ = progress.wait_for(|()| is_applied() || self.require_active().is_err()).await;
         }
         if is_applied() { self.require_store() } else { Err(Error::Unhealthy) }
+    }
+
+    /// Waits until the member has applied what it knew to be committed, without a stall meanwhile,
+    /// or is gone. That shows a write of the WAL that hangs long before it counts as a stall.
+    pub(crate) async fn wait_until_keeping_up(&self) {
+        loop {
+            self.lifecycle.stall_ended().await;
+            tokio::select! {
+                biased;
+                _ = self.wait_applied(self.raft.status().committed) => return,
+                () = self.lifecycle.wait_for(|now| now.availability() == Availability::Slow) => {}
+            }
+        }
     }
 
     /// Why the member serves no clients, for an operator: one text for each fault.

@@ -3,10 +3,11 @@
 //! included, they check for it.
 
 use super::{kv, lease};
+use crate::actors::handle::request_timeout;
 use crate::actors::handle::watch::{Notice, Watching};
 use crate::grpc::activity::current_call;
 use crate::grpc::context::GrpcContext;
-use crate::grpc::middleware::{availability::STALL_WAIT_MAX, credentials};
+use crate::grpc::middleware::credentials;
 use bytes::Bytes;
 use prost::Message as _;
 use rpc::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -106,11 +107,13 @@ impl Caller {
         Ok(granted.map_err(through_client)?.into_inner().id)
     }
 
-    /// Holds a new Lock or Campaign while the member is slow, and fails after [`STALL_WAIT_MAX`].
-    /// The others would commit its key at once, and it would stay if the call then failed.
+    /// Holds a new Lock or Campaign while the member's disk is behind the others', and fails after
+    /// the request timeout. They would commit its key at once, and it would stay if the call then
+    /// failed. etcd sends no proposal during an fsync (v3.5.17 `etcdserver/raft.go` start).
     pub(super) async fn await_disk(&self) -> Result<(), Status> {
-        let recovered = self.context.node.state().lifecycle.stall_ended();
-        let waited = tokio::time::timeout(STALL_WAIT_MAX, recovered).await;
+        let GrpcContext { node, options, .. } = &*self.context;
+        let limit = request_timeout(options.election_timeout);
+        let waited = tokio::time::timeout(limit, node.state().wait_until_keeping_up()).await;
         waited.map_err(|_| through_client(Error::Timeout.into()))
     }
 

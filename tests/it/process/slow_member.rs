@@ -138,6 +138,31 @@ async fn lock_and_campaign_time_out_if_their_own_write_hangs() {
     }
 }
 
+/// etcd sends no proposal during an fsync, so only the first write of a stall is committed at once.
+#[tokio::test]
+async fn lock_and_campaign_write_no_key_behind_a_write_that_hangs() {
+    for role in [0, 2] {
+        let all = cluster().await;
+        let roles = roles(&all).await;
+        let (slow, healthy) = (&all[roles[role]], &all[roles[1]]);
+        slow.grant(1, LONG).await;
+        hang(slow);
+        // Too few for a stall to be detected, and enough for `slow` to learn of the first commit.
+        for _ in 0..3 {
+            healthy.put("other", "v").await.unwrap();
+        }
+        let (locked, elected) = tokio::join!(lock(slow, 1), campaign(slow, 1));
+        for status in [locked.unwrap().unwrap_err(), elected.unwrap().unwrap_err()] {
+            assert!(status.message().starts_with("etcdserver: request timed out"), "{status}");
+        }
+        resume(slow);
+        slow.put("other", "v").await.unwrap();
+        for prefix in ["lock/", "election/"] {
+            assert_eq!(super::load::read(healthy, prefix).await, []);
+        }
+    }
+}
+
 #[tokio::test]
 async fn lock_and_campaign_wait_through_a_long_stall() {
     let all = cluster().await;
