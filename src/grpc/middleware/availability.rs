@@ -25,9 +25,13 @@ pub(super) static CLIENT_API_VERSION: HeaderName = HeaderName::from_static("clie
 /// the client retry a write on another endpoint (etcd v3.5.17 `client/v3/retry.go`
 /// isSafeRetryMutableRPC). IMPORTANT: only for calls that have had no effect.
 const NOT_DELIVERED: &str = "there is no connection available";
+/// etcd's Go client makes this call before it reopens a watch, and closes the watch for good if it
+/// fails with a text that the client knows as etcd's (v3.5.17 `client/v3/client.go` isHaltErr). An
+/// etcd that is gone sends none. A login may always be repeated: it only adds a token.
+const LOGIN_PATH: &str = "/etcdserverpb.Auth/Authenticate";
 /// How long a slow member holds a call that it cannot begin, and keeps a watch that requires a
 /// leader: etcd's request timeout with default flags.
-pub(crate) const STALL_WAIT_MAX: Duration = Duration::from_secs(7);
+const STALL_WAIT_MAX: Duration = Duration::from_secs(7);
 
 /// How a call is turned away before it has any effect. As an extension of a request, it is for the
 /// handler to use: see [`require_replicated`].
@@ -46,16 +50,17 @@ impl Rejection {
             || lifecycle.is(State::DiskStalled)
             || lifecycle.join_phase().is_some();
         let is_go_client = is_go_client(headers);
+        let is_repeated = is_go_client && (has_peers || request.uri().path() == LOGIN_PATH);
         let wants_status = is_go_client || headers.contains_key(ACCEPT_MEMBER_STATE);
         let (message, disconnect) = match lifecycle.availability() {
             // Others join through a member that awaits voters, and need their connections.
-            Availability::Gone if is_go_client && has_peers => (NOT_DELIVERED, None),
+            Availability::Gone if is_repeated => (NOT_DELIVERED, None),
             Availability::Gone if !wants_status => {
                 let may_retry = !hangs_in_retry(request);
                 let disconnect = if may_retry { Disconnect::Refuse } else { Disconnect::Drain };
                 (Error::Unhealthy.text(), Some(disconnect))
             }
-            _ if is_go_client && has_peers => (NOT_DELIVERED, Some(Disconnect::Drain)),
+            _ if is_repeated => (NOT_DELIVERED, Some(Disconnect::Drain)),
             _ => (Error::Unhealthy.text(), None),
         };
         Rejection { message, state: state_name(lifecycle), disconnect }
@@ -172,6 +177,14 @@ pub(super) fn no_leader_status<B>(method: &Method, request: &Request<B>) -> Stat
     }
 }
 
+/// The status for a login that was admitted and has failed with `status`. See [`LOGIN_PATH`].
+pub(crate) fn login_failure(state: &NodeState, headers: &HeaderMap, status: Status) -> Status {
+    if !is_go_client(headers) || status.message() != Error::Unhealthy.text() {
+        return status;
+    }
+    with_state(Status::unavailable(NOT_DELIVERED), state_name(state.lifecycle.get()))
+}
+
 /// Whether a call is sure to wait until a stalled disk is back.
 fn waits_for_disk(context: &GrpcContext, method: &Method, headers: &HeaderMap) -> bool {
     let needs_no_disk =
@@ -217,4 +230,25 @@ fn state_name(lifecycle: Lifecycle) -> &'static str {
 fn with_state(mut status: Status, state: &'static str) -> Status {
     status.metadata_mut().insert(MEMBER_STATE, MetadataValue::from_static(state));
     status
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rusd_cluster::lifecycle::Event;
+    use rusd_cluster::space::{DiskState, Quorum};
+
+    #[test]
+    fn single_member_that_cannot_serve_has_the_go_client_repeat_only_its_login() {
+        let single = |disk| Lifecycle::default().after(Event::Disk(disk, Quorum::OnlyMember));
+        let repairing = single(DiskState::HasSpace).after(Event::StoreLost);
+        for lifecycle in [single(DiskState::Exhausted), repairing] {
+            let message = |path| {
+                let request = Request::post(path).header(&CLIENT_API_VERSION, "3.5").body(());
+                Rejection::new(lifecycle, &request.unwrap()).message
+            };
+            assert_eq!(message("/etcdserverpb.Auth/Authenticate"), NOT_DELIVERED);
+            assert_eq!(message("/etcdserverpb.KV/Put"), Error::Unhealthy.text());
+        }
+    }
 }

@@ -3,7 +3,7 @@
 use super::{RpcResult, unexpected};
 use crate::grpc::activity::current_call;
 use crate::grpc::context::GrpcContext;
-use crate::grpc::middleware::credentials;
+use crate::grpc::middleware::{availability, credentials};
 use futures_util::future::BoxFuture;
 use rusd_base::error::Error;
 use rusd_pb::etcdserverpb as rpc;
@@ -46,6 +46,43 @@ macro_rules! through_the_log {
 }
 
 impl Service {
+    /// Checks a password, and proposes the entry that gives its user a token.
+    async fn log_in(
+        &self,
+        request: rpc::AuthenticateRequest,
+    ) -> RpcResult<rpc::AuthenticateResponse> {
+        let rpc::AuthenticateRequest { name, password } = request;
+        current_call::admin_target(|| format!("user {name}"));
+        self.0.wait_linearizable().await?;
+        let auth = self.0.node.auth().ok_or(Error::AuthNotEnabled)?;
+        // Until no user or role changes between the check of the password and the login's entry.
+        loop {
+            let checked_at = auth.check_password(&name, password.clone()).await;
+            if checked_at.is_err_and(|error| error != Error::AuthNotEnabled) {
+                tracing::warn!(user = %name, "invalid authentication was requested");
+            }
+            let checked_at = checked_at?;
+            let authenticate = Some(rpc::InternalAuthenticateRequest {
+                name: name.clone(),
+                simple_token: auth.token_seed()?,
+                ..Default::default()
+            });
+            let entry = rpc::InternalRaftRequest { authenticate, ..Default::default() };
+            let reply = self.0.propose_by(None, entry).await?;
+            let Reply::Auth(AuthReply::Authenticate { mut response, revision }) = reply else {
+                return Err(unexpected(&reply));
+            };
+            if let Some(token) = auth.sign(&name, revision).await? {
+                response.token = token;
+            }
+            if auth.view.revision() == checked_at {
+                self.0.fill(&mut response.header);
+                return Ok(Response::new(response));
+            }
+            tracing::info!("revision when password checked became stale; retrying");
+        }
+    }
+
     /// Takes the password out of a request and hashes it: a log entry never holds one in clear.
     async fn hash(&self, password: &mut String) -> Result<String, Error> {
         let auth = self.0.node.auth().ok_or(Error::AuthNotEnabled)?;
@@ -80,36 +117,10 @@ impl rpc::auth_server::Auth for Service {
         &self,
         request: Request<rpc::AuthenticateRequest>,
     ) -> RpcResult<rpc::AuthenticateResponse> {
-        let rpc::AuthenticateRequest { name, password } = request.into_inner();
-        current_call::admin_target(|| format!("user {name}"));
-        self.0.wait_linearizable().await?;
-        let auth = self.0.node.auth().ok_or(Error::AuthNotEnabled)?;
-        // Until no user or role changes between the check of the password and the login's entry.
-        loop {
-            let checked_at = auth.check_password(&name, password.clone()).await;
-            if checked_at.is_err_and(|error| error != Error::AuthNotEnabled) {
-                tracing::warn!(user = %name, "invalid authentication was requested");
-            }
-            let checked_at = checked_at?;
-            let authenticate = Some(rpc::InternalAuthenticateRequest {
-                name: name.clone(),
-                simple_token: auth.token_seed()?,
-                ..Default::default()
-            });
-            let entry = rpc::InternalRaftRequest { authenticate, ..Default::default() };
-            let reply = self.0.propose_by(None, entry).await?;
-            let Reply::Auth(AuthReply::Authenticate { mut response, revision }) = reply else {
-                return Err(unexpected(&reply));
-            };
-            if let Some(token) = auth.sign(&name, revision).await? {
-                response.token = token;
-            }
-            if auth.view.revision() == checked_at {
-                self.0.fill(&mut response.header);
-                return Ok(Response::new(response));
-            }
-            tracing::info!("revision when password checked became stale; retrying");
-        }
+        let (metadata, _, request) = request.into_parts();
+        let failure =
+            |status| availability::login_failure(self.0.node.state(), metadata.as_ref(), status);
+        self.log_in(request).await.map_err(failure)
     }
 
     async fn user_add(

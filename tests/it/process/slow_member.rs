@@ -116,6 +116,30 @@ async fn first_snapshot_after_a_stall_has_the_writes_that_the_member_missed() {
     assert!(file.windows(10).any(|bytes| bytes == b"missed-key"));
 }
 
+/// etcd's Go client logs in before it reopens a watch, and closes that for good after any error
+/// that it knows as etcd's.
+#[tokio::test]
+async fn login_of_the_go_client_is_redirected_if_the_member_goes_while_it_waits() {
+    let failpoints = |member: &Member| {
+        let (hangs, is_full) = (switch(member), second_switch(member));
+        let (hangs, is_full) = (hangs.display(), is_full.display());
+        format!("apply-put=return(hang {hangs});disk-room=return(while {is_full})")
+    };
+    let all = start_cluster(&[], failpoints).await;
+    let [leader, _, slow] = roles(&all).await.map(|at| &all[at]);
+    std::fs::write(second_switch(slow), "").unwrap();
+    slow.measures("rusd_disk_full", "1").await;
+    hang(slow);
+    leader.put("other", "v").await.unwrap();
+    let mut auth = slow.auth();
+    let (login, ()) =
+        tokio::join!(auth.authenticate(from_go(rpc::AuthenticateRequest::default())), async {
+            sleep(MOMENT).await;
+            leader.kv().txn(txn_over_grace_bytes()).await.unwrap();
+        });
+    assert_eq!(login.unwrap_err().message(), "there is no connection available");
+}
+
 fn campaign(member: &Member, lease: i64) -> JoinHandle<Result<(), Status>> {
     let request = CampaignRequest { name: "election".into(), lease, value: "v".into() };
     let mut election = member.election();
