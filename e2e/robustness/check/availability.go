@@ -154,10 +154,11 @@ func (c *checker) measureWatches() {
 		}
 		for _, op := range c.Ops {
 			if op.Changed && op.Revision > w.After && (w.CompactedAt == 0 || op.Revision <= w.Through) {
-				at := cmp.Or(received[op.Revision], c.LoadEnded)
-				silence := at - op.Returned
+				// The round's first keys are written seconds before its watchers are created.
+				since, at := max(op.Returned, c.FaultsBegan), cmp.Or(received[op.Revision], c.LoadEnded)
+				silence := at - since
 				for _, outage := range outages {
-					silence -= max(0, min(outage.until, at)-max(outage.from, op.Returned))
+					silence -= max(0, min(outage.until, at)-max(outage.from, since))
 				}
 				c.counts.Add(w.Client, WatchSilence, silence.Seconds())
 			}

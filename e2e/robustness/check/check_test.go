@@ -198,6 +198,19 @@ func TestEachMetricGrowsWithItsDamage(t *testing.T) {
 	}
 }
 
+// The round's first keys are written before a leader is chosen and the watchers are created.
+func TestAWatchIsSilentOnlyFromTheBeginningOfTheFaults(t *testing.T) {
+	const faults = 10 * time.Second
+	for received, want := range map[time.Duration]float64{faults - time.Second: 0, faults + time.Second: 1} {
+		h := record(1)
+		first := h.Ops[slices.IndexFunc(h.Ops, func(op history.Op) bool { return op.Changed })]
+		h.FaultsBegan, h.Watches[0].Received[first.Revision-2] = faults, received
+		if _, counts := History(h, rules); counts[client][WatchSilence] != want {
+			t.Errorf("an early write received at %v: silent for %v s, want %v", received, counts[client][WatchSilence], want)
+		}
+	}
+}
+
 func TestALockThatFailsAfterItsLeaseHasEndedLeavesNoKey(t *testing.T) {
 	for sinceLeaseEnd, want := range map[time.Duration]float64{-tick: 1, tick: 0} {
 		h := record(1)
