@@ -133,8 +133,9 @@ func (c *checker) isStale(b history.Backup) bool {
 
 // hadQuorum reports whether writes were acknowledged shortly before a span of time, and sent and acknowledged shortly after.
 func (c *checker) hadQuorum(from, until history.Instant) bool {
-	// A member restarts in about a second, whatever the election timeout. A wider window would hide that outage.
-	window := min(c.ElectionTimeout, time.Second)
+	// A wider window would hide the outage of a restart, which does not grow with the election timeout.
+	const restartTime = time.Second
+	window := min(c.ElectionTimeout, restartTime)
 	return c.hasWrite(func(op history.Op) bool { return from-window < op.Returned && op.Returned <= from }) &&
 		c.hasWrite(func(op history.Op) bool { return until <= op.Sent && op.Returned < until+window })
 }

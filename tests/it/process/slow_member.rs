@@ -165,10 +165,10 @@ async fn lock_and_campaign_time_out_if_their_own_write_hangs() {
 /// etcd sends no proposal during an fsync, so only the first write of a stall is committed at once.
 #[tokio::test]
 async fn lock_and_campaign_write_no_key_behind_a_write_that_hangs() {
-    for role in [0, 2] {
+    for is_leader_slow in [true, false] {
         let all = cluster().await;
-        let roles = roles(&all).await;
-        let (slow, healthy) = (&all[roles[role]], &all[roles[1]]);
+        let [leader, healthy, follower] = roles(&all).await.map(|at| &all[at]);
+        let slow = if is_leader_slow { leader } else { follower };
         slow.grant(1, LONG).await;
         hang(slow);
         // Too few for a stall to be detected, and enough for `slow` to learn of the first commit.
