@@ -17,6 +17,8 @@ type check struct {
 	script string
 	// suite is the version of etcd whose suite the script runs on rusd, with its report in $OUT/NAME.json.
 	suite string
+	// baselineOf names the check that reads this one's report, $OUT/NAME.json, and so must run on the same machine.
+	baselineOf string
 	// benchmarks is set if the script leaves a benchmark page in $OUT/NAME.
 	benchmarks bool
 	// files are patterns of the files that concern only this check, and others that list them too. See inputs.go.
@@ -90,7 +92,7 @@ func suiteChecks(minor string) []check {
 	suiteFiles := []string{"e2e/suite/", ledger}
 	onEtcd := fmt.Sprintf(`"$OUT/%s.json"`, baselineName(minor))
 	return []check{
-		{name: baselineName(minor), files: suiteFiles, script: fmt.Sprintf("%[1]s --against etcd --report %[2]s || (($? == 1))\ntest -s %[2]s", run, onEtcd)},
+		{name: baselineName(minor), baselineOf: "suite-" + minor, files: suiteFiles, script: fmt.Sprintf("%[1]s --against etcd --report %[2]s || (($? == 1))\ntest -s %[2]s", run, onEtcd)},
 		{name: "suite-" + minor, suite: minor, files: suiteFiles, script: fmt.Sprintf(`%s --binary "$PROGRAM" --baseline %s --report "$OUT/suite-%s.json"`, run, onEtcd, minor)},
 	}
 }

@@ -77,19 +77,12 @@ func (r *record) void(current inputs) {
 	}
 }
 
-// adopt takes from a published record of the same server the outcomes of the checks that have not passed here. It leaves
-// out the build and the baselines of suites that have yet to pass, since later checks need their files.
-func (r *record) adopt(published record, all []check) {
-	needed := map[string]bool{all[0].name: true}
-	for _, c := range all {
-		if c.suite != "" && !published.Checks[c.name].Passed {
-			needed[baselineName(c.suite)] = true
-		}
-	}
+// adopt takes from a published record of the same server the outcomes of the checks that have not passed here.
+func (r *record) adopt(published record) {
 	for name, theirs := range published.Checks {
 		kept := r.Checks[name]
 		failures := max(kept.Failures, theirs.Failures)
-		if !kept.Passed && !needed[name] && theirs.Failures >= kept.Failures {
+		if !kept.Passed && theirs.Failures >= kept.Failures {
 			kept = theirs
 		}
 		kept.Failures = failures

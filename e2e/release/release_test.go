@@ -184,8 +184,8 @@ func TestContinueOnAnotherMachineRunsOnlyWhatIsMissing(t *testing.T) {
 	all := []check{
 		{name: "build", script: `echo "$PWD" >"$PROGRAM"`},
 		{name: "done", script: `touch "$OUT/done"`},
-		{name: baselineName("3.7"), script: `touch "$OUT/baseline"`},
-		{name: "suite", suite: "3.7", script: `test -e "$OUT/baseline"; test "$PWD" = ` + second + `; echo {} >"$OUT/suite.json"`},
+		{name: "baseline", baselineOf: "suite", script: `touch "$OUT/baseline.json"`},
+		{name: "suite", suite: "3.7", script: `test -e "$OUT/baseline.json"; test "$PWD" = ` + second + `; echo {} >"$OUT/suite.json"`},
 	}
 	began := play(t, ctx, first, all, "suite")
 	began.publish(all)
@@ -204,6 +204,26 @@ func TestContinueOnAnotherMachineRunsOnlyWhatIsMissing(t *testing.T) {
 	if failures := r.record.Checks["suite"].Failures; failures != 1 {
 		t.Errorf("the record has %d failed runs of the suite, and not 1", failures)
 	}
+}
+
+func TestContinueFromSourceKeepsThePassesOfAnotherMachine(t *testing.T) {
+	ctx, first, second := context.Background(), repository(t), t.TempDir()
+	all := slices.Concat([]check{build, {name: "source", fromSource: true}}, suiteChecks("3.7"))
+	all[2].script = `echo {} >"$OUT/baseline-3.7.json"`
+	all[3].script = `test -s "$PROGRAM"; cp "$OUT/baseline-3.7.json" "$OUT/suite-3.7.json"`
+	play(t, ctx, first, matching(all, regexp.MustCompile("baseline"))).publish(all)
+	shell(t, first, commitAll+" && git clone -q . "+second)
+
+	r := continuingRunner(second, all)
+	r.runAll(ctx, matching(all, regexp.MustCompile("source")))
+	r.publish(all)
+	requirePages(t, second, "3 of the 4 checks", "Not run on that commit: `suite-3.7`.")
+
+	// The suite still needs the program and the baseline's report on this machine.
+	shell(t, second, commitAll)
+	r = continuingRunner(second, all)
+	r.runAll(ctx, all)
+	r.publishComplete(all)
 }
 
 func TestContinueRejectsOtherChanges(t *testing.T) {

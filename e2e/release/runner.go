@@ -62,7 +62,7 @@ func continuingRunner(root string, all []check) *runner {
 	}
 	published.void(r.inputs)
 	r.open(published.Commit)
-	r.record.adopt(published, all)
+	r.record.adopt(published)
 	return r
 }
 
@@ -81,6 +81,8 @@ func (r *runner) open(commit string) {
 
 func (r *runner) recordPath() string { return filepath.Join(r.out, "result.json") }
 func (r *runner) program() string    { return filepath.Join(r.out, "rusd") }
+
+func (r *runner) reportPath(c check) string { return filepath.Join(r.out, c.name+".json") }
 
 // programDigest returns "" if there is no program yet.
 func (r *runner) programDigest() string {
@@ -109,21 +111,32 @@ func (r *runner) cleanCommit() string {
 // ends the run.
 func (r *runner) runAll(ctx context.Context, all []check) {
 	for i, c := range all {
+		isBuild := i == 0 && !c.fromSource
+		// A pass on another machine has left no files here for the later checks.
+		if last := r.record.Checks[c.name]; last.Passed && (isBuild && last.ProgramSHA256 != r.programDigest() || r.lacksReport(c)) {
+			r.record.Checks[c.name] = outcome{Failures: last.Failures}
+		}
 		if !r.record.Checks[c.name].Passed {
 			fmt.Printf("%s [%d/%d] %-20s", time.Now().Format(time.TimeOnly), i+1, len(all), c.name)
 			r.run(ctx, c)
 		}
-		if ctx.Err() != nil || i == 0 && !c.fromSource && !r.record.Checks[c.name].Passed {
+		if ctx.Err() != nil || isBuild && !r.record.Checks[c.name].Passed {
 			return
 		}
 	}
+}
+
+// lacksReport reports whether c is the baseline of a suite that has yet to pass, and its report is not on this machine.
+func (r *runner) lacksReport(c check) bool {
+	_, err := os.Stat(r.reportPath(c))
+	return err != nil && c.baselineOf != "" && !r.record.Checks[c.baselineOf].Passed
 }
 
 // run runs one check and records its outcome, unless ctx has stopped it.
 func (r *runner) run(ctx context.Context, c check) {
 	log := step.Get(os.OpenFile(filepath.Join(r.out, c.name+".log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644))
 	defer log.Close()
-	report := filepath.Join(r.out, c.name+".json")
+	report := r.reportPath(c)
 	step.Must(os.RemoveAll(report))
 	limited, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
