@@ -100,6 +100,10 @@ func TestChecksListThePackagesThatTheyImport(t *testing.T) {
 				files = append(files, dir+"/file.go")
 			}
 		}
+		// With an empty module cache, go also reports its downloads.
+		if len(files) == 0 {
+			continue
+		}
 		for _, c := range checks {
 			for _, imported := range files[1:] {
 				if c.lists(files[0]) && !c.lists(imported) && !isShared(imported, checks) {
