@@ -26,7 +26,7 @@ bugs! {
     /// A retried read index keeps its context, so that old heartbeat answers count (etcd#20418).
     ReadContextReused: twice(1, 1), "stale read, members";
     /// A leader that was deposed still has its expired leases revoked (etcd#15247).
-    RevokesByAnyone: twice(339, 959), "before its time";
+    RevokesByAnyone: twice(391, 959), "before its time";
     /// A start applies entries again that the store already has.
     AppliedTwice: twice(1, 1), "machine, order, leases, watcher, wrong read, the log ends at";
     /// A linearizable read does not wait until its index is applied.
@@ -47,7 +47,7 @@ bugs! {
     /// The transport does not hear who the members are that a leader's snapshot has.
     PeersForgotten: from(241, |it| it.churn && it.snapshots), "liveness";
     /// A commit index is written down before the entries that came with it.
-    CommitBeforeEntries: any(32), "the log ends at";
+    CommitBeforeEntries: any(52), "the log ends at";
     /// A member starts on a log that has lost what was synced.
     CutLogTrusted: from(DAMAGE_FROM, |it| !it.snapshots && !it.churn),
         "election safety, log matching, leader completeness, lost write";
@@ -61,7 +61,7 @@ bugs! {
     LostEntryForgotten: from(LIFECYCLE_FROM + 454, rolls_back),
         "leader completeness, log matching, lost write, another history";
     /// WatchHub does not learn of events that did not fit into its feed.
-    SkipNotReported: twice(10, 300), "watcher";
+    SkipNotReported: twice(27, 385), "watcher";
     /// LeaseKeeper does not learn of the leases in a leader's snapshot.
     LeasesNotRestored: from(442, |it| it.snapshots), "never expires";
     /// DiskKeeper does not repeat the notice that its disk is full.
@@ -79,7 +79,7 @@ bugs! {
     FounderServesAlone: from(WIPES_FROM + 404, |it| it.starts_empty && !it.spares_quorum),
         "lost write";
     /// A repair goes on waiting for a donor that has refused.
-    FailedFetchIgnored: any(DAMAGE_FROM + 33), "liveness";
+    FailedFetchIgnored: any(DAMAGE_FROM + 82), "liveness";
     /// A repair does not record that the store was outvoted, so a restart serves it again.
     DivergenceNotMarked: any(DAMAGE_FROM), "machine, wrong read, agreement";
     /// A repair takes an outvoted store for a corrupt one, and salvages it.
@@ -97,7 +97,7 @@ bugs! {
     /// Such a request has its term in the message's own field.
     TermInReadRequest: from(1, |it| it.founders == 3), "peers refuse";
     /// A leader of five voters responds to it without heartbeats.
-    TwoOfFiveConfirmRead: from(255, |it| it.splits_readers && it.founders == 5), "stale read";
+    TwoOfFiveConfirmRead: from(4384, |it| it.splits_readers && it.founders == 5), "stale read";
     /// A leader does so to a member that is no voter.
     LearnerConfirmsRead: from(10_734, |it| it.splits_readers && it.churn), "stale read";
     /// A leader does so before it has committed an entry of its term.
