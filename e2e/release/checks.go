@@ -91,9 +91,10 @@ func suiteChecks(minor string) []check {
 	// The baseline is repeated with its suite, which needs its report on the same machine.
 	suiteFiles := []string{"e2e/suite/", ledger}
 	onEtcd := fmt.Sprintf(`"$OUT/%s.json"`, baselineName(minor))
+	name := "suite-" + minor
 	return []check{
-		{name: baselineName(minor), baselineOf: "suite-" + minor, files: suiteFiles, script: fmt.Sprintf("%[1]s --against etcd --report %[2]s || (($? == 1))\ntest -s %[2]s", run, onEtcd)},
-		{name: "suite-" + minor, suite: minor, files: suiteFiles, script: fmt.Sprintf(`%s --binary "$PROGRAM" --baseline %s --report "$OUT/suite-%s.json"`, run, onEtcd, minor)},
+		{name: baselineName(minor), baselineOf: name, files: suiteFiles, script: fmt.Sprintf("%[1]s --against etcd --report %[2]s || (($? == 1))\ntest -s %[2]s", run, onEtcd)},
+		{name: name, suite: minor, files: suiteFiles, script: fmt.Sprintf(`%s --binary "$PROGRAM" --baseline %s --report "$OUT/%s.json"`, run, onEtcd, name)},
 	}
 }
 

@@ -112,8 +112,7 @@ func (r *runner) cleanCommit() string {
 func (r *runner) runAll(ctx context.Context, all []check) {
 	for i, c := range all {
 		isBuild := i == 0 && !c.fromSource
-		// A pass on another machine has left no files here for the later checks.
-		if last := r.record.Checks[c.name]; last.Passed && (isBuild && last.ProgramSHA256 != r.programDigest() || r.lacksReport(c)) {
+		if last := r.record.Checks[c.name]; last.Passed && r.lacksOutput(c, isBuild) {
 			r.record.Checks[c.name] = outcome{Failures: last.Failures}
 		}
 		if !r.record.Checks[c.name].Passed {
@@ -126,8 +125,12 @@ func (r *runner) runAll(ctx context.Context, all []check) {
 	}
 }
 
-// lacksReport reports whether c is the baseline of a suite that has yet to pass, and its report is not on this machine.
-func (r *runner) lacksReport(c check) bool {
+// lacksOutput reports whether later checks need a file of c that is not here, as after a pass on another machine: the
+// packaged server, or the baseline's report for a suite that has yet to pass.
+func (r *runner) lacksOutput(c check, isBuild bool) bool {
+	if isBuild {
+		return r.record.Checks[c.name].ProgramSHA256 != r.programDigest()
+	}
 	_, err := os.Stat(r.reportPath(c))
 	return err != nil && c.baselineOf != "" && !r.record.Checks[c.baselineOf].Passed
 }
