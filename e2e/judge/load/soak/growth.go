@@ -21,7 +21,12 @@ import (
 )
 
 const (
-	growthWriters = 16
+	// The database file's size follows the puts between two compactions, so the rate must not vary with the disk's
+	// speed. This many writers hold the default rate while a put takes less than 21 ms.
+	growthWriters = 64
+	// defaultValueBytes gives six rows a page throughout a run. With 512 bytes a page holds seven until the varints of
+	// revision and version get longer, after 2.5 million revisions. The file then grows once, by a sixth.
+	defaultValueBytes = 520
 	// What the last third of a run's settled part may differ from the first, as a part of the median.
 	growthDriftMax = 0.10
 )
@@ -177,9 +182,7 @@ func (g *growing) write(stop <-chan struct{}, wg *sync.WaitGroup) {
 
 // course is what a size did in a part of the run: its median, by how much a single look leaves it at most, and by
 // how much the mean of the last third is above that of the first (or below, when others took the machine). Only the
-// last tells growth: the log is cut by whole files, and tables gather until the database file has their rows. With
-// values of 512 bytes the file of either server becomes a sixth larger after some two million revisions, and once
-// only: their numbers take a byte more by then, and a page holds six rows instead of seven.
+// last tells growth: the log is cut by whole files, and tables gather until the database file has their rows.
 func course(seen []footprint, size func(footprint) int64) (middle int64, swing, drift float64) {
 	var all []int64
 	for _, f := range seen {

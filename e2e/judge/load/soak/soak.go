@@ -116,7 +116,7 @@ func run(f *harness.Flags) {
 	kind := f.String("load", "overwrite", "overwrite: the same keys again and again, compacted; mixed: puts, watches, leases and logins; churn: members, absences, alarms, connections")
 	load := growthLoad{}
 	f.IntVar(&load.keys, "keys", 20_000, "keys (overwrite)")
-	f.IntVar(&load.value, "value", 512, "bytes of a value, random (overwrite)")
+	f.IntVar(&load.value, "value", defaultValueBytes, "bytes of a value, random (overwrite)")
 	f.IntVar(&load.perSecond, "rate", 3_000, "puts a second (overwrite)")
 	f.IntVar(&load.members, "members", 1, "members of each cluster (overwrite)")
 	f.IntVar(&load.retention, "retention", 10_000, "revisions that a compaction leaves (overwrite)")
