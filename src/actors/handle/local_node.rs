@@ -61,6 +61,10 @@ impl Node for LocalNode {
         Box::pin(self.raft.linearizable_read())
     }
 
+    fn catch_up_after_fault(&self) -> Answer<'_, Result<()>> {
+        Box::pin(self.raft.catch_up_after_fault())
+    }
+
     fn watch(&self) -> Watching {
         self.watch_hub.open()
     }

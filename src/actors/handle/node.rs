@@ -104,6 +104,18 @@ pub trait Node: Send + Sync + 'static {
             }
         })
     }
+    /// Returns once the store is fit to be a backup, also after the member was slow or gone.
+    /// `Timeout` if it is still catching up. By default a member has no faults.
+    #[doc(hidden)]
+    fn catch_up_after_fault(&self) -> Answer<'_, Result<()>> {
+        let raft = legacy::local(self).map(|node| node.raft);
+        Box::pin(async move {
+            match raft {
+                Some(raft) => raft.catch_up_after_fault().await,
+                None => Ok(()),
+            }
+        })
+    }
     /// Whether so many calls are in flight that proposals are batched.
     fn is_busy(&self) -> bool {
         false

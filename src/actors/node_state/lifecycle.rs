@@ -8,7 +8,7 @@ use rusd_base::error::{Error, Result};
 use rusd_cluster::lifecycle::{Availability, CallKind, Event, JOINING, Lifecycle, State};
 use rusd_obs::metrics::metrics;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 
 /// See the module.
@@ -19,8 +19,10 @@ pub struct PublishedLifecycle {
     current: ArcSwap<Lifecycle>,
     /// Its receivers are the [`ShutdownGuard`]s.
     shutdown_guards: watch::Sender<()>,
-    /// Whether the member has been slow or gone, and has not been seen to catch up since.
-    may_lag: AtomicBool,
+    /// The number of the latest fault. It grows with each change of a member that is slow or gone.
+    last_fault: AtomicU64,
+    /// The number of the latest fault after which the member has been seen to catch up.
+    caught_up_from: AtomicU64,
 }
 
 /// Held by a call that has a last step to take when the member is [`State::Stopping`].
@@ -33,7 +35,8 @@ impl PublishedLifecycle {
             changes: watch::Sender::default(),
             current: ArcSwap::default(),
             shutdown_guards: watch::Sender::default(),
-            may_lag: AtomicBool::new(false),
+            last_fault: AtomicU64::new(0),
+            caught_up_from: AtomicU64::new(0),
         }
     }
 
@@ -53,7 +56,7 @@ impl PublishedLifecycle {
             && self.changes.send_if_modified(|lifecycle| {
                 let before = std::mem::replace(lifecycle, change(*lifecycle));
                 if before.availability() != Availability::Serving {
-                    self.may_lag.store(true, Ordering::SeqCst);
+                    self.last_fault.fetch_add(1, Ordering::SeqCst);
                 }
                 self.current.store(Arc::new(*lifecycle));
                 export(*lifecycle);
@@ -83,16 +86,15 @@ impl PublishedLifecycle {
         self.wait_for(|lifecycle| lifecycle.availability() != Availability::Slow).await;
     }
 
-    /// Waits for `linearizable_read` if the member is back from being slow or gone while the others
-    /// have a quorum. An etcd that has exited serves nothing after its restart until it has caught
-    /// up, and a disk that is back has yet to write what was committed during its stall.
-    pub(crate) async fn catch_up(&self, linearizable_read: impl Future<Output = Result<()>>) {
-        if self.may_lag.load(Ordering::SeqCst)
-            && self.get().others_go_on()
-            && linearizable_read.await.is_ok()
-        {
-            self.may_lag.store(false, Ordering::SeqCst);
-        }
+    /// The number of the latest fault, unless the member has been seen to catch up since.
+    pub(crate) fn fault_to_catch_up_from(&self) -> Option<u64> {
+        let fault = self.last_fault.load(Ordering::SeqCst);
+        (fault > self.caught_up_from.load(Ordering::SeqCst)).then_some(fault)
+    }
+
+    /// Records that the member has applied what was committed during `fault` and earlier ones.
+    pub(crate) fn caught_up_from(&self, fault: u64) {
+        self.caught_up_from.fetch_max(fault, Ordering::SeqCst);
     }
 
     /// Returns once the process begins to shut down. That waits briefly while the guard lives.

@@ -4,6 +4,7 @@
 //! This file runs [`RaftState`] on actix, with the real disk and network (`wal_io.rs`). The
 //! peers' streams are read and written on the same thread, so the actor yields under any load.
 
+mod catch_up;
 pub(crate) mod handle;
 pub(crate) mod io;
 mod leader_log;

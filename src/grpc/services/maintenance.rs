@@ -124,9 +124,7 @@ impl rpc::maintenance_server::Maintenance for Service {
         request: Request<rpc::SnapshotRequest>,
     ) -> RpcResult<Self::SnapshotStream> {
         let identity = self.permit_root(&request).await?;
-        // If that fails, the cluster may need this snapshot for its rescue.
-        let read = async { self.0.node.linearizable_read_notify().await };
-        self.0.node.state().lifecycle.catch_up(read).await;
+        self.0.node.catch_up_after_fault().await?;
         let user = identity.as_ref().map(|identity| &identity.name);
         let flow = Flow::new(user, request.extensions().get(), b"");
         let permit = self.0.admission().admit_snapshot(flow).await?;

@@ -6,6 +6,7 @@ mod audit;
 mod audit_command;
 mod auth;
 mod auto_defrag;
+mod backup_after_fault;
 mod behind;
 mod check_cluster;
 mod check_data;
