@@ -105,7 +105,7 @@ pub trait Node: Send + Sync + 'static {
         })
     }
     /// Returns once the store is fit to be a backup, also after the member was slow or gone.
-    /// `Timeout` if it is still catching up. By default a member has no faults.
+    /// `Timeout` if it is still catching up. The default waits only for a node of this crate.
     #[doc(hidden)]
     fn catch_up_after_fault(&self) -> Answer<'_, Result<()>> {
         let raft = legacy::local(self).map(|node| node.raft);

@@ -7,7 +7,7 @@
 use super::RaftHandle;
 use rusd_base::error::{Error, Result};
 use rusd_cluster::lifecycle::CallKind;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout_at;
 
 impl RaftHandle {
     /// Waits, within the request timeout, until a member that has been slow or gone has applied
@@ -21,7 +21,7 @@ impl RaftHandle {
         if !lifecycle.get().others_go_on() {
             return Ok(());
         }
-        let deadline = Instant::now() + self.request_timeout();
+        let deadline = (self.clock().now() + self.request_timeout()).into();
         let applied = state.store.applied_index();
         match timeout_at(deadline, self.read_index_from_any_leader()).await {
             Ok(Ok(index)) => {
