@@ -32,16 +32,16 @@ fn end(member: &Member, fault: &str) {
     std::fs::remove_file(switch(member, fault)).unwrap();
 }
 
+fn failpoints(member: &Member) -> String {
+    let [wal, disk, apply] = [WAL_HANGS, DISK_IS_FULL, APPLY_HANGS]
+        .map(|fault| switch(member, fault).display().to_string());
+    format!(
+        "wal-sync=return(hang {wal});disk-room=return(while {disk});apply-put=return(hang {apply})"
+    )
+}
+
 async fn cluster() -> Vec<Member> {
-    start_cluster(&[], |member| {
-        let [wal, disk, apply] = [WAL_HANGS, DISK_IS_FULL, APPLY_HANGS]
-            .map(|fault| switch(member, fault).display().to_string());
-        format!(
-            "wal-sync=return(hang {wal});disk-room=return(while {disk});\
-             apply-put=return(hang {apply})"
-        )
-    })
-    .await
+    start_cluster(&[], failpoints).await
 }
 
 /// Leaves `member` serving again after `fault`, without [`MISSED_KEY`] until [`APPLY_HANGS`] ends.
@@ -109,6 +109,25 @@ async fn snapshot_waits_through_a_leader_change() {
         end(behind, APPLY_HANGS);
     };
     assert!(tokio::join!(has_missed_key(behind), catch_up_after_election).0);
+}
+
+#[tokio::test]
+async fn snapshot_is_not_sent_after_a_restart_during_the_catch_up() {
+    let mut all = cluster().await;
+    let [leader, _, behind] = roles(&all).await;
+    fall_behind(&all[behind], &all[leader], WAL_HANGS).await;
+    let behind = &mut all[behind];
+    behind.kill();
+    behind.start(&failpoints(behind));
+    for _ in 0..5 {
+        sleep(MOMENT).await;
+        let mut maintenance = behind.maintenance();
+        let call = tokio::time::timeout(MOMENT, maintenance.snapshot(rpc::SnapshotRequest {}));
+        assert!(!matches!(call.await, Ok(Ok(_))));
+    }
+    end(behind, APPLY_HANGS);
+    behind.ready().await;
+    assert!(has_missed_key(behind).await);
 }
 
 #[tokio::test]
