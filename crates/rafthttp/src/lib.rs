@@ -39,7 +39,7 @@ use tokio::sync::Semaphore;
 
 pub use client::{get_downgrade_enabled, get_members, get_version};
 pub use hashkv::{HashError, get_hash_kv};
-pub use pool::Pool;
+pub use pool::{Pool, Priority};
 pub use traffic::{Followed, Rate, Traffic};
 
 use peer::{Peer, Remote};

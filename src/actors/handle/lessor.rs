@@ -12,6 +12,7 @@ use rusd_base::error::{Error, Result};
 use rusd_base::ids::LeaseId;
 use rusd_obs::metrics::metrics;
 use rusd_pb::etcdserverpb as rpc;
+use rusd_rafthttp::Priority;
 use rusd_state::lease::renewals::Renewals;
 use rusd_state::lease::{LeaseReader, TTL_MAX};
 use std::pin::pin;
@@ -28,12 +29,18 @@ pub struct Lessor {
 }
 
 impl Lessor {
-    /// Returns the new TTL in seconds, or `LeaseNotFound`.
-    pub async fn renew(&self, id: LeaseId, leader: &LeaderClient) -> Result<i64> {
+    /// Returns the new TTL in seconds, or `LeaseNotFound`. A follower forwards with `priority`.
+    pub async fn renew(
+        &self,
+        id: LeaseId,
+        leader: &LeaderClient,
+        priority: Priority,
+    ) -> Result<i64> {
         let attempt = || async {
             match self.renew_here(id).await {
                 Err(Error::NotLeader) => {
-                    leader.forward(|urls| async move { leader.pool.renew(&urls, id.0).await }).await
+                    let pool = leader.pool.with_priority(priority);
+                    leader.forward(|urls| async move { pool.renew(&urls, id.0).await }).await
                 }
                 result => Some(result),
             }

@@ -13,7 +13,7 @@ use rusd_base::ids::{ClusterId, LeaseId, MemberId};
 use rusd_base::release;
 use rusd_cluster::version::{self, Version};
 use rusd_pb::etcdserverpb as rpc;
-use rusd_rafthttp::Transport;
+use rusd_rafthttp::{Priority, Transport};
 use rusd_state::apply::Reply;
 use rusd_state::lease::LeaseReader;
 use std::borrow::Cow;
@@ -74,7 +74,11 @@ impl Node for LocalNode {
     }
 
     fn lease_renew(&self, id: i64) -> Answer<'_, Result<i64>> {
-        Box::pin(self.lessor.renew(LeaseId(id), &self.cluster.leader))
+        Box::pin(self.lessor.renew(LeaseId(id), &self.cluster.leader, Priority::Normal))
+    }
+
+    fn lease_renew_with_low_priority(&self, id: i64) -> Answer<'_, Result<i64>> {
+        Box::pin(self.lessor.renew(LeaseId(id), &self.cluster.leader, Priority::Low))
     }
 
     fn lease_time_to_live(

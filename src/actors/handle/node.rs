@@ -54,6 +54,11 @@ pub trait Node: Send + Sync + 'static {
     }
     /// Renews; the new TTL in seconds. Followers forward to the leader. `LeaseNotFound` if absent.
     fn lease_renew(&self, id: i64) -> Answer<'_, Result<i64>>;
+    /// As [`Node::lease_renew`], but other calls get a follower's connections to the leader first.
+    #[doc(hidden)]
+    fn lease_renew_with_low_priority(&self, id: i64) -> Answer<'_, Result<i64>> {
+        self.lease_renew(id)
+    }
     /// Followers forward to the leader.
     fn lease_time_to_live(
         &self,

@@ -4,7 +4,8 @@
 //! that clears its lease's checkpoint, and the leases behind it must not expire meanwhile. So
 //! renewals overlap, and only their responses keep the order of the requests.
 //!
-//! DEVIATION: etcd handles one renewal of a stream at a time.
+//! DEVIATION: etcd handles one renewal of a stream at a time. Here the further ones have low
+//! priority, so that they do not crowd out other clients at a follower's connections to the leader.
 
 use super::{RpcStream, next_request};
 use crate::actors::handle::auth::{Credentials, Identity};
@@ -16,6 +17,7 @@ use rusd_pb::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use rusd_state::apply;
 use rusd_state::auth::Caller;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tonic::{Status, Streaming};
 
@@ -29,20 +31,20 @@ pub(super) fn responses(
     requests: Streaming<LeaseKeepAliveRequest>,
 ) -> RpcStream<LeaseKeepAliveResponse> {
     let reader = RequestReader { context: context.clone(), credentials, identity: None, requests };
+    let normal_priority = Arc::new(Semaphore::new(1));
     let renewals = stream::try_unfold(reader, RequestReader::next).map(move |id| {
-        let context = context.clone();
-        async move { renew_independently(context, id?).await }
+        let (context, normal_priority) = (context.clone(), normal_priority.clone());
+        async move { run_independently(renew(context, normal_priority, id?)).await }
     });
     Box::pin(renewals.buffered(RENEWALS_PER_STREAM_MAX))
 }
 
-/// Renews a lease, in a task of its own if that has to wait. The stream is not polled while its
+/// Runs a renewal, in a task of its own if it has to wait. The stream is not polled while its
 /// client reads nothing, and a renewal must not keep a connection to the leader for that long.
-async fn renew_independently(
-    context: Arc<GrpcContext>,
-    id: i64,
+async fn run_independently(
+    renewal: impl Future<Output = Result<LeaseKeepAliveResponse, Status>> + Send + 'static,
 ) -> Result<LeaseKeepAliveResponse, Status> {
-    let mut renewal = Box::pin(renew(context, id));
+    let mut renewal = Box::pin(renewal);
     if let Some(response) = renewal.as_mut().now_or_never() {
         return response;
     }
@@ -52,10 +54,19 @@ async fn renew_independently(
     task.join_next().await.and_then(Result::ok).unwrap_or_else(|| Err(Error::Stopped.into()))
 }
 
-async fn renew(context: Arc<GrpcContext>, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
+/// Renews a lease, with low priority unless it gets the stream's one permit.
+async fn renew(
+    context: Arc<GrpcContext>,
+    normal_priority: Arc<Semaphore>,
+    id: i64,
+) -> Result<LeaseKeepAliveResponse, Status> {
     // Before the renewal, so that a lease which is gone at this revision is not reported alive.
     let header = context.header();
-    let ttl = match context.node.lease_renew(id).await {
+    let renewed = match normal_priority.try_acquire() {
+        Ok(_permit) => context.node.lease_renew(id).await,
+        Err(_) => context.node.lease_renew_with_low_priority(id).await,
+    };
+    let ttl = match renewed {
         Err(Error::LeaseNotFound) => 0,
         result => result?,
     };

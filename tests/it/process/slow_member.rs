@@ -306,6 +306,28 @@ async fn leader_renews_leases_while_its_followers_commit_ahead_of_it() {
 }
 
 #[tokio::test]
+async fn backlog_of_one_keep_alive_stream_does_not_delay_other_clients_of_a_follower() {
+    let all = cluster_with(&["--election-timeout=10000"], "wal-sync", "hang").await;
+    let [slow, follower, _] = roles(&all).await.map(|at| &all[at]);
+    slow.grant(1, LONG).await;
+    slow.grant(2, LONG).await;
+    hang(slow);
+    // The leader holds each renewal of this lease until it has applied the revoke.
+    revoke(follower, 2).await;
+    let backlog = vec![rpc::LeaseKeepAliveRequest { id: 2 }; 200];
+    let stream = follower.lease().lease_keep_alive(tokio_stream::iter(backlog.clone())).await;
+    let mut responses = stream.unwrap().into_inner();
+    assert!(timeout(MOMENT, responses.message()).await.is_err());
+
+    let renewal = timeout(Duration::from_secs(5), renew(follower, 1)).await;
+    assert_eq!(renewal.expect("it waits behind the backlog").unwrap(), LONG);
+    resume(slow);
+    for _ in backlog {
+        assert_eq!(responses.message().await.unwrap().unwrap().ttl, 0);
+    }
+}
+
+#[tokio::test]
 async fn leader_that_was_paused_renews_only_with_a_quorum() {
     let all = cluster().await;
     let leader = &all[roles(&all).await[0]];
