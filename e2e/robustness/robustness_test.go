@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -224,6 +225,39 @@ func TestTimelineShowsEachSpanOfBothServers(t *testing.T) {
 	for _, want := range []string{"the command", "&lt;m1&gt;</span>", "m2</span>", "left: 30px; width: 60px"} {
 		if !strings.Contains(page.String(), want) {
 			t.Errorf("no %q in\n%s", want, &page)
+		}
+	}
+}
+
+func TestOtherJobsCannotFailAScenario(t *testing.T) {
+	for _, c := range []struct {
+		name        string
+		isBusyAlone bool
+		failure     string
+	}{
+		{"overloaded by other jobs", false, ""},
+		{"overloaded by something else", true, "No verdict"},
+	} {
+		var machine sync.RWMutex
+		played := &trial{scenario: step.Get(versusSyntax.Parse("members=5; full-disk m3 for=30s"))}
+		sharedRuns := 0
+		played.playToVerdict(&machine, func() run {
+			isShared := machine.TryRLock()
+			if isShared {
+				sharedRuns++
+				machine.RUnlock()
+			}
+			if isShared || c.isBusyAlone {
+				return run{etcd: &outcome{SchedulingDelay: overloadDelay}}
+			}
+			return run{etcd: &outcome{}}
+		})
+		failure, _, _ := strings.Cut(strings.Join(played.failures, ""), ":")
+		if failure != c.failure || len(played.runs) != runsToConfirm || sharedRuns != runsToConfirm-1 {
+			t.Errorf("%s: %q after %d runs, %d of them shared", c.name, played.failures, len(played.runs), sharedRuns)
+		}
+		if !machine.TryLock() {
+			t.Errorf("%s: the machine stays locked", c.name)
 		}
 	}
 }

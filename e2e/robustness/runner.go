@@ -74,6 +74,24 @@ type trial struct {
 
 func (t *trial) last() outcome { return t.runs[len(t.runs)-1].rusd }
 
+// playToVerdict repeats play until the scenario has passed or failed. Runs share the machine, except when one more void
+// run would fail the scenario: the other jobs may be what overloads it.
+func (t *trial) playToVerdict(machine *sync.RWMutex, play func() run) {
+	voidRuns := 0
+	for needsRun := true; needsRun; t.failures, needsRun = verdict(t.scenario, t.runs) {
+		lock := machine.RLocker()
+		if voidRuns >= runsToConfirm-1 {
+			lock = machine
+		}
+		lock.Lock()
+		played := play()
+		lock.Unlock()
+		if t.runs = append(t.runs, played); played.isVoid() {
+			voidRuns++
+		}
+	}
+}
+
 // keepsLogs reports whether the scenario has failed, or rusd was clearly worse than etcd in one of its runs. A repeat may
 // not hit the same race, so those logs can be the only trace of a bug.
 func (t *trial) keepsLogs() bool {
@@ -140,6 +158,7 @@ func (r *runner) prepare(s faults.Scenario) {
 // playAll prints the verdict on each scenario and the sum of their figures, and returns those that failed.
 func (r *runner) playAll(trials []*trial) (failed []*trial) {
 	var mu sync.Mutex
+	var machine sync.RWMutex
 	total, repeats, began, keepAll := run{rusd: outcome{Counts: check.Counts{}}}, 0, time.Now(), harness.KeepLogs
 	if r.compare {
 		total.etcd = &outcome{Counts: check.Counts{}}
@@ -150,9 +169,9 @@ func (r *runner) playAll(trials []*trial) (failed []*trial) {
 			time.Sleep(time.Duration(i) * 2 * time.Second)
 		}
 		t, start, dir := trials[i], time.Now(), filepath.Join(harness.TempDir(), trials[i].name)
-		for needsRun := true; needsRun; t.failures, needsRun = verdict(t.scenario, t.runs) {
-			t.runs = append(t.runs, r.playOnce(t.scenario, filepath.Join(dir, fmt.Sprintf("run-%d", len(t.runs)+1)), r.compare))
-		}
+		t.playToVerdict(&machine, func() run {
+			return r.playOnce(t.scenario, filepath.Join(dir, fmt.Sprintf("run-%d", len(t.runs)+1)), r.compare)
+		})
 		mu.Lock()
 		defer mu.Unlock()
 		repeats += len(t.runs) - 1

@@ -155,7 +155,7 @@ func (r run) whyVoid() string {
 	} else if r.etcd.Played < r.rusd.Played {
 		return "etcd: " + r.etcd.Violations[r.etcd.violated()]
 	} else if delay := max(r.etcd.SchedulingDelay, r.rusd.SchedulingDelay); delay >= overloadDelay {
-		return fmt.Sprintf("the machine is overloaded, with timers %v late on average; lower --jobs", delay.Round(time.Millisecond))
+		return fmt.Sprintf("the machine is overloaded, with timers %v late on average", delay.Round(time.Millisecond))
 	}
 	return ""
 }
