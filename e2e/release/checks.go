@@ -133,7 +133,7 @@ var checks = slices.Concat([]check{
 	{name: "corrupt-stores", fromSource: true, files: judged("faults/storerepair"), script: "make e2e-run NAME=heal"},
 	{name: "simulation", fromSource: true, files: []string{"tests/sim/"}, script: "for first in 1 1000000 2000000 3000000 4000000; do make sim SEED=$first SEEDS=2000; done"},
 	{name: "fuzzing", fromSource: true, files: crateTests, script: "make fuzz SECONDS=60"},
-	{name: "versus-etcd", files: faultFiles, script: "scripts/setup.sh versus SEEDS=200 && make versus ARGS=--pairs"},
+	{name: "versus-etcd", files: faultFiles, script: `scripts/setup.sh versus ARGS="--pairs --jobs 3 --verbose" && make versus SEEDS=200 ARGS=--verbose`},
 	{name: "random-operations", files: faultFiles, script: `scripts/setup.sh random-ops SEEDS=200 ARGS="--jobs 8"`},
 	{name: "power-cuts", files: append(judged("faults/powercut"), "e2e/torn/"), script: "scripts/setup.sh power-cut"},
 	e2eCheck("damaged-files", "damage", "grown").with(judged("faults/filedamage differential/bboltfile")...),
