@@ -2,6 +2,8 @@ package robustness
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"log"
 	"slices"
@@ -215,7 +217,7 @@ func (p *player) beginRound(backedUp history.Instant) {
 // warmUp elects m1 and lets the clients work. A leader checks its quorum once per election timeout, and the faults begin
 // shortly after a check. That is the worst time: a leader that is cut off then goes on for longest.
 func (p *player) warmUp() {
-	const shortestLoad, timeAfterCheck = 2 * time.Second, 400 * time.Millisecond
+	const timeAfterCheck = 400 * time.Millisecond
 	elect := func(m *cluster.Member) { p.Await(history.FailedAction, func() error { return p.MoveLeader(m) }) }
 	members, timeout := p.Started(), p.Model.ElectionTimeout
 	p.CheckHealth()
@@ -224,10 +226,24 @@ func (p *player) warmUp() {
 	elect(members[0])
 	elected := time.Now()
 	p.schedulingDelay = measureSchedulingDelay()
+	faultTime := func(atLeast time.Duration) time.Time {
+		return elected.Add((atLeast + timeout - 1).Truncate(timeout) + timeAfterCheck)
+	}
+	lead := loadBeforeFault(p.scenario, p.Token)
+	time.Sleep(time.Until(faultTime(lead).Add(-lead)))
 	p.load.Start()
-	loaded := max(shortestLoad, time.Since(elected))
-	time.Sleep(time.Until(elected.Add((loaded + timeout - 1).Truncate(timeout) + timeAfterCheck)))
+	time.Sleep(time.Until(faultTime(max(lead, time.Since(elected)))))
 	elect(members[0])
+}
+
+// loadBeforeFault returns for how long the clients work before the first fault. It is the same for both servers, and
+// differs between runs by up to a session's interval between renewals. Timers of clients and servers begin with a
+// stream, so with a fixed time a fault would always meet them in one phase, which may favor either server.
+func loadBeforeFault(s faults.Scenario, runName string) time.Duration {
+	const shortest = 2 * time.Second
+	renewalInterval := s.Model().ElectionTimeout + 1500*time.Millisecond
+	sum := sha256.Sum256([]byte(runName + s.String()))
+	return shortest + time.Duration(binary.BigEndian.Uint64(sum[:])%uint64(renewalInterval))
 }
 
 // endRound requires that every client works again, that abandoned leases end, and that the watchers catch up.

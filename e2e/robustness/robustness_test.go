@@ -2,6 +2,7 @@ package robustness
 
 import (
 	"cmp"
+	"fmt"
 	"regexp"
 	"strings"
 	"sync"
@@ -259,5 +260,20 @@ func TestOtherJobsCannotFailAScenario(t *testing.T) {
 		if !machine.TryLock() {
 			t.Errorf("%s: the machine stays locked", c.name)
 		}
+	}
+}
+
+func TestRepeatsMeetTheTimersOfAStreamInEveryPhase(t *testing.T) {
+	scenario, phases := step.Get(versusSyntax.Parse("members=5; drop-links m2 for=36s")), map[time.Duration]bool{}
+	for i := 1; i <= 40; i++ {
+		name := fmt.Sprintf("run-%d", i)
+		lead := loadBeforeFault(scenario, name)
+		if lead != loadBeforeFault(scenario, name) || lead < 2*time.Second || lead > 5*time.Second {
+			t.Errorf("%s: %v of load", name, lead)
+		}
+		phases[(lead % time.Second).Truncate(time.Second/4)] = true
+	}
+	if len(phases) != 4 {
+		t.Errorf("the faults begin only in these quarters of a second: %v", phases)
 	}
 }
